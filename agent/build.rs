@@ -41,7 +41,7 @@ fn collect(
             }
         } else if path
             .extension()
-            .is_some_and(|ending| ending == "py" || ending == "typed")
+            .is_some_and(|extension| extension == "py" || extension == "typed")
         {
             // Files only: Cargo scans a watched folder recursively, so Python's caches would cause a rebuild. A new module
             // is embedded when the file that imports it changes; a test in `sdk.rs` notices one that is missing.

@@ -7,10 +7,10 @@ DEFAULT_E2E=(
   main_job::
   roles::
   sdk::python_and_rust_send_the_same_records
-  checkpoints::a_retry_and_a_new_run_resume
-  outputs::every_written_file
-  replication::every_acknowledged_run_survives_the_kill_of_each_leader
-  deployments::a_registered_model_is_tried_staged_and_served
+  checkpoints::retry_and_resume_from_continue_metric_series
+  outputs::every_output_is_stored_or_reported
+  replication::runs_execute_and_are_charged_once_across_leader_kills
+  deployments::registered_model_is_validated_staged_and_served
 )
 
 # Tests of all other crates run in the default tier, except these: they need Docker, PostgreSQL or root.
@@ -18,15 +18,15 @@ SYSTEM=(
   on_postgres
   on_docker
   network::firewall::tests::
-  crashes::a_container_that_does_not_listen
-  only_what_was_killed_and_cannot_end_hangs
+  crashes::container_ignoring_sigterm_is_killed_after_agent_crash
+  only_killed_but_stuck_process_counts_as_hung
 )
 
 # The long tier. These are also marked `#[ignore]`, so that a plain `cargo test` leaves them out.
-LONG_SEEDS=a_thousand_seeds_keep_every_invariant
-LONG_TENSORFLOW=frameworks::a_network_of_tensorflow
-LONG_UPGRADE=upgrade::a_cluster_is_upgraded
+LONG_SEEDS=invariants_hold_for_1000_seeds
+LONG_TENSORFLOW=frameworks::serves_tensorflow_model
+LONG_UPGRADE=upgrade::rolling_upgrade_preserves_active_runs_and_audit_log
 # Not ignored: without CRASH_SEED=all it tries only one fifth of the crash points.
-CRASH_MATRIX=agent_crashes::an_agent_that_dies_anywhere
+CRASH_MATRIX=agent_crashes::runs_complete_exactly_once_at_every_agent_crash_point
 # The commits from which the long tier upgrades a cluster.
 RELEASES=(aa1ee43 a4bea99)

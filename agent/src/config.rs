@@ -15,14 +15,14 @@ use std::time::Duration;
 
 /// How an agent authenticates to the coordinator.
 #[derive(Debug, Clone)]
-pub enum Standing {
+pub enum AgentAuth {
     /// A bearer token with the agent's role, to a coordinator on the same machine.
     Token(String),
     /// The certificate of a node that has joined a cluster.
     Certificate(Arc<Membership>),
 }
 
-impl From<&str> for Standing {
+impl From<&str> for AgentAuth {
     fn from(token: &str) -> Self {
         Self::Token(token.to_owned())
     }
@@ -34,7 +34,7 @@ pub struct AgentConfig {
     /// `http://127.0.0.1:7477`. Ignored with a certificate, which names the coordinators itself.
     pub coordinator_url: String,
     /// How it authenticates to the coordinator.
-    pub standing: Standing,
+    pub auth: AgentAuth,
     /// This node's name, unique among nodes.
     pub node: String,
     /// The pool it serves.
@@ -82,13 +82,13 @@ pub struct AgentConfig {
     pub metrics: Option<MetricsEndpoint>,
     /// Called once the agent has taken over the node's runs, and then every second while its loop is not blocked: the
     /// watchdog of a service manager.
-    pub alive: fn(),
+    pub notify_alive: fn(),
     /// Restarts the process in place when devices or the network appear after the start. Absent: it cannot.
-    pub start_anew: Option<fn()>,
+    pub restart: Option<fn()>,
     /// Set where this process is the only coordinator as well.
-    pub coordinator_within: Option<CoordinatorWithin>,
+    pub embedded_coordinator: Option<EmbeddedCoordinator>,
     /// Proves that it is the same agent that took the node's name. [`crate::run`] reads it from the data folder.
-    pub(crate) own_key: String,
+    pub(crate) agent_key: String,
 }
 
 /// Where Prometheus reads this node's devices and what its process counts.
@@ -106,13 +106,13 @@ pub struct MetricsEndpoint {
 /// the coordinator waits one whole lease before it declares a node lost, so the agent's lease begins with the
 /// coordinator.
 #[derive(Debug, Clone, Copy)]
-pub struct CoordinatorWithin {
+pub struct EmbeddedCoordinator {
     pub(crate) lease: agent_core::Lease,
 }
 
-impl CoordinatorWithin {
+impl EmbeddedCoordinator {
     /// For a coordinator that starts now and grants leases of this length.
-    pub fn about_to_start(lease: Duration) -> Self {
+    pub fn starting_now(lease: Duration) -> Self {
         let length_us = u64::try_from(lease.as_micros()).unwrap_or(u64::MAX);
         let end_us = clock::now().boottime_us.saturating_add(length_us);
         Self {
@@ -125,13 +125,13 @@ impl AgentConfig {
     /// The defaults: this binary as launcher, `python3`, 20 GiB of packages, 20 environments, 1 GiB of log.
     pub fn new(
         coordinator_url: impl Into<String>,
-        standing: impl Into<Standing>,
+        auth: impl Into<AgentAuth>,
         node: impl Into<String>,
         data_folder: impl Into<PathBuf>,
     ) -> io::Result<Self> {
         Ok(Self {
             coordinator_url: coordinator_url.into(),
-            standing: standing.into(),
+            auth: auth.into(),
             node: node.into(),
             pool: "default".to_owned(),
             rack: None,
@@ -154,26 +154,26 @@ impl AgentConfig {
             binds: Binds::default(),
             serve_address: None,
             metrics: None,
-            alive: || (),
-            start_anew: None,
-            coordinator_within: None,
-            own_key: String::new(),
+            notify_alive: || (),
+            restart: None,
+            embedded_coordinator: None,
+            agent_key: String::new(),
         })
     }
 }
 
 impl Coordinators for AgentConfig {
     fn urls(&self) -> String {
-        match &self.standing {
-            Standing::Token(_) => self.coordinator_url.clone(),
-            Standing::Certificate(member) => member.urls(),
+        match &self.auth {
+            AgentAuth::Token(_) => self.coordinator_url.clone(),
+            AgentAuth::Certificate(membership) => membership.urls(),
         }
     }
 
-    fn authority(&self) -> Option<String> {
-        match &self.standing {
-            Standing::Token(_) => None,
-            Standing::Certificate(member) => Some(member.authority()),
+    fn ca_certificate(&self) -> Option<String> {
+        match &self.auth {
+            AgentAuth::Token(_) => None,
+            AgentAuth::Certificate(membership) => Some(membership.ca_certificate()),
         }
     }
 }
@@ -193,12 +193,12 @@ pub enum AgentError {
     #[error("another agent uses {}; stop it, or give this one another data folder", .0.display())]
     InUse(PathBuf),
     /// The coordinator's address or the token is malformed.
-    #[error("coordinator {url:?}: {why}")]
+    #[error("coordinator {url:?}: {reason}")]
     Coordinator {
         /// As given.
         url: String,
         /// What is wrong.
-        why: String,
+        reason: String,
     },
     /// The runs of the previous agent cannot be taken over.
     #[error("cannot take over what runs on this node: {0}")]

@@ -8,17 +8,17 @@ use futures::FutureExt as _;
 use std::panic::AssertUnwindSafe;
 
 /// EX_SOFTWARE of sysexits.h, as the coordinator's loops use it.
-const EXIT: i32 = 70;
+const EXIT_CODE: i32 = 70;
 
 /// The work, or the end of the process when it panics.
-pub(crate) async fn vital<T>(name: &str, work: impl Future<Output = T>) -> T {
+pub(crate) async fn exit_on_panic<T>(name: &str, work: impl Future<Output = T>) -> T {
     match AssertUnwindSafe(work).catch_unwind().await {
-        Ok(done) => done,
+        Ok(output) => output,
         Err(_) => {
             // What panicked, and where, the panic itself has said on standard error.
             tracing::error!("the agent's {name} panicked: the agent stops");
             eprintln!("error: the agent stops: its {name} panicked; its runs go on");
-            std::process::exit(EXIT);
+            std::process::exit(EXIT_CODE);
         }
     }
 }
@@ -29,41 +29,43 @@ mod tests {
     use crate::relay;
     use std::process::Command;
 
-    const INSIDE: &str = "AGENT_VITAL_TEST";
+    const CHILD_VARIABLE: &str = "AGENT_VITAL_TEST";
 
     #[test]
-    fn a_loop_that_panics_ends_the_process_with_its_reason() {
-        if std::env::var_os(INSIDE).is_some() {
+    fn task_panic_exits_process_with_reason() {
+        if std::env::var_os(CHILD_VARIABLE).is_some() {
             let runtime = tokio::runtime::Runtime::new().unwrap();
             runtime.block_on(async {
-                let part = vital("relay", async { panic!("a defect") });
-                tokio::spawn(part).await.unwrap()
+                let task = exit_on_panic("relay", async { panic!("a defect") });
+                tokio::spawn(task).await.unwrap()
             })
         }
-        let ended =
-            again("critical_task::tests::a_loop_that_panics_ends_the_process_with_its_reason");
-        let said = String::from_utf8_lossy(&ended.stderr).into_owned();
-        assert_eq!(ended.status.code(), Some(EXIT), "{said}");
-        assert!(said.contains("its relay panicked"), "{said}");
+        let output = run_in_subprocess(
+            "critical_task::tests::a_loop_that_panics_ends_the_process_with_its_reason",
+        );
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(EXIT_CODE), "{stderr}");
+        assert!(stderr.contains("its relay panicked"), "{stderr}");
     }
 
     #[test]
-    fn a_pass_of_the_relay_that_panics_ends_the_process_too() {
-        if std::env::var_os(INSIDE).is_some() {
+    fn relay_pass_panic_exits_process() {
+        if std::env::var_os(CHILD_VARIABLE).is_some() {
             let runtime = tokio::runtime::Runtime::new().unwrap();
-            runtime.block_on(vital("relay", relay::panics_in_a_pass()))
+            runtime.block_on(exit_on_panic("relay", relay::run_with_panicking_pass()))
         }
-        let ended =
-            again("critical_task::tests::a_pass_of_the_relay_that_panics_ends_the_process_too");
-        let said = String::from_utf8_lossy(&ended.stderr).into_owned();
-        assert_eq!(ended.status.code(), Some(EXIT), "{said}");
+        let output = run_in_subprocess(
+            "critical_task::tests::a_pass_of_the_relay_that_panics_ends_the_process_too",
+        );
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(EXIT_CODE), "{stderr}");
     }
 
     /// This test in a process of its own, which may end.
-    fn again(test: &str) -> std::process::Output {
+    fn run_in_subprocess(test: &str) -> std::process::Output {
         Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
-            .env(INSIDE, "1")
+            .env(CHILD_VARIABLE, "1")
             .output()
             .unwrap()
     }

@@ -25,11 +25,11 @@ pub fn unpack(folder: &Path) -> io::Result<PathBuf> {
     }
     let hash = hex::encode(hasher.finalize());
     let target = folder.join(&hash[..16]);
-    let is_there = |(name, content): &(&str, &[u8])| {
+    let is_intact = |(name, content): &(&str, &[u8])| {
         fs::read(target.join(name)).is_ok_and(|found| found == *content)
     };
     if target.is_dir() {
-        if files().iter().all(is_there) {
+        if files().iter().all(is_intact) {
             return Ok(target);
         }
         // A power cut has left it so. To wait for the disk when it is made would not do: a busy one may take longer
@@ -63,7 +63,7 @@ pub async fn compile(folder: &Path, python: &Path) {
     let mut command = tokio::process::Command::new(python);
     command.args(["-I", "-S", "-m", "compileall", "-q"]);
     command.arg(folder);
-    if let Err(error) = subprocess::ask(&mut command, "").await {
+    if let Err(error) = subprocess::run(&mut command, "").await {
         tracing::debug!(%error, "the SDK stays without bytecode");
     }
 }
@@ -80,7 +80,7 @@ mod tests {
             if path.is_dir() {
                 let entries = fs::read_dir(path).unwrap();
                 paths.extend(entries.map(|entry| entry.unwrap().path()));
-            } else if path.extension().is_some_and(|ending| ending == "py") {
+            } else if path.extension().is_some_and(|extension| extension == "py") {
                 assert!(
                     files().iter().any(|(name, _)| sdk.join(name) == path),
                     "{} is new; embed it with: touch agent/build.rs",
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_power_cut_has_emptied_is_unpacked_anew() {
+    fn corrupt_sdk_is_unpacked_again() {
         let folder = tempfile::tempdir().unwrap();
         let sdk = unpack(folder.path()).unwrap();
         let (name, content) = files()[0];

@@ -1,16 +1,16 @@
 //! Starts the parts of an agent in their order, and runs them until the agent is to stop.
 
 use crate::checkpoints::SnapshotCache;
-use crate::config::{AgentConfig, AgentError, MetricsEndpoint, Standing};
-use crate::critical_task::vital;
-use crate::launcher::{self, Word};
+use crate::config::{AgentAuth, AgentConfig, AgentError, MetricsEndpoint};
+use crate::critical_task::exit_on_panic;
+use crate::launcher::{self, WatchdogClient};
 use crate::membership::agent_key;
 use crate::process::launcher_client::ProcessSettings;
 use crate::process::{Account, Environments, ProcessRuntime};
-use crate::serving::listener::Door;
-use crate::session::transfer::Transfer;
+use crate::serving::listener::ReplicaListener;
+use crate::session::transfer::TransferClient;
 use crate::supervisor::event::Event;
-use crate::supervisor::state::{Parts, Supervisor};
+use crate::supervisor::state::{Components, Supervisor};
 use crate::{relay, sdk, session};
 use agent_docker::{DockerRuntime, ImageSettings};
 use agent_host::file_lock::FileLock;
@@ -20,7 +20,7 @@ use agent_runtime::attempt::records;
 use agent_runtime::cache::blobs::BlobCache;
 use agent_runtime::mps::Mps;
 use agent_runtime::{NodeContext, Runtime};
-use agent_telemetry::prometheus::{self, Board};
+use agent_telemetry::prometheus::{self, MetricsExporter};
 use agent_telemetry::{Telemetry, await_devices, open};
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -36,79 +36,79 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Networks that come late mostly come soon, and each start costs a new session.
-const ASK_FOR_ADDRESS_AFTER: Duration = Duration::from_secs(5);
+const ADDRESS_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A container engine that is not back by then, after an upgrade for instance, may never be.
-const ENGINE_WITHIN: Duration = Duration::from_secs(120);
+const DOCKER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs an agent until `shutdown`. Its workloads go on, and the next agent in the same folder adopts them.
 pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(), AgentError> {
-    let (config, _lock) = take_folder(config)?;
+    let (config, _lock) = acquire_data_folder(config)?;
     let folder = &config.data_folder;
-    if let Standing::Certificate(member) = &config.standing {
-        let (member, stops) = (Arc::clone(member), shutdown.clone());
-        tokio::spawn(async move { member.keep(stops).await });
+    if let AgentAuth::Certificate(member) = &config.auth {
+        let (member, cancel) = (Arc::clone(member), shutdown.clone());
+        tokio::spawn(async move { member.renew_periodically(cancel).await });
     }
     let (events, event_queue) = mpsc::unbounded_channel();
     let (runtime_events, runtime_queue) = mpsc::unbounded_channel();
-    let transfer = Transfer::new(&config)?;
+    let transfer = TransferClient::new(&config)?;
     let blobs = folder.join("blobs");
     let source = Arc::new(transfer.clone());
-    let blobs =
-        BlobCache::open(blobs.clone(), config.blob_limit_bytes, source).map_err(storage(&blobs))?;
+    let blobs = BlobCache::open(blobs.clone(), config.blob_limit_bytes, source)
+        .map_err(storage_error(&blobs))?;
     let sdk = folder.join("sdk");
-    let sdk = sdk::unpack(&sdk).map_err(storage(&sdk))?;
-    let (telemetry, host) = look_at_machine(&config).await?;
-    let mps = config.mps.then(|| mps_of(folder, &*telemetry));
-    let addresses = Addresses::find(&config).await;
-    let _looking_for_address = match addresses.reached_at {
+    let sdk = sdk::unpack(&sdk).map_err(storage_error(&sdk))?;
+    let (telemetry, host) = inspect_machine(&config).await?;
+    let mps = config.mps.then(|| new_mps(folder, &*telemetry));
+    let addresses = NodeAddresses::find(&config).await;
+    let _address_task = match addresses.advertised {
         Some(_) => None,
-        None => start_anew_once_reached(&config),
+        None => restart_when_reachable(&config),
     };
     let context = Arc::new(NodeContext {
         events: runtime_events.clone(),
         blobs: Arc::new(blobs),
         sdk,
         node: config.node.clone(),
-        address: addresses.of_gangs(),
-        link: addresses.of_gangs().and_then(info::link_of),
-        devices: real_devices(&*telemetry),
+        address: addresses.gang_address(),
+        interface: addresses.gang_address().and_then(info::interface_of),
+        devices: real_device_count(&*telemetry),
         cuda_indices: telemetry.cuda_indices(),
         binds: config.binds.clone(),
         mps: mps.clone(),
         secrets: Some(Arc::new(transfer.clone())),
         api: api_socket(&config),
     });
-    let word = Arc::new(Word::default());
-    let process = process_runtime(&config, &context, &word)?;
+    let watchdog = Arc::new(WatchdogClient::default());
+    let process = process_runtime(&config, &context, &watchdog)?;
     let mut runtimes: Vec<Arc<dyn Runtime>> = vec![process];
     let images = config.containers.then(|| ImageSettings {
         registry: config.registry.clone(),
         limit: config.environment_limit,
-        logins: agent_docker::login_file(),
+        credentials_file: agent_docker::login_file(),
     });
-    let mut engine_to_come = None;
+    let mut pending_docker = None;
     if let Some(images) = images {
         match DockerRuntime::connect(Arc::clone(&context), folder, images.clone()).await {
             Ok(docker) => runtimes.push(docker),
-            Err(why) => {
-                tracing::info!(%why, "no container runtime on this node yet");
-                engine_to_come = Some(images);
+            Err(reason) => {
+                tracing::info!(%reason, "no container runtime on this node yet");
+                pending_docker = Some(images);
             }
         }
     }
     let (relay, relay_queue) = mpsc::unbounded_channel();
     let relaying = relay::run(transfer.clone(), relay_queue, events.clone());
-    let relaying = tokio::spawn(vital("relay", relaying));
+    let relaying = tokio::spawn(exit_on_panic("relay", relaying));
     let snapshots = SnapshotCache::new(folder);
-    snapshots.clear().map_err(storage(folder))?;
+    snapshots.clear().map_err(storage_error(folder))?;
     let sweeping = snapshots.sweep_periodically();
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(sweeping));
-    let way = session::connect(&config)?;
-    let door = open_door(&config, addresses.own, transfer.clone()).await;
-    let serve_address = door.as_ref().map(Door::address);
-    let door = door.map(|door| tokio::spawn(door.serve(shutdown.clone())));
-    let (board, _serving_metrics) = config.metrics.map(serve_metrics).unzip();
-    let supervisor = Supervisor::open(Parts {
+    let channel = session::connect(&config)?;
+    let listener = open_gateway_listener(&config, addresses.local, transfer.clone()).await;
+    let serve_address = listener.as_ref().map(ReplicaListener::address);
+    let listener = listener.map(|listener| tokio::spawn(listener.serve(shutdown.clone())));
+    let (exporter, _serving_metrics) = config.metrics.map(serve_metrics).unzip();
+    let supervisor = Supervisor::open(Components {
         config: Arc::clone(&config),
         host,
         runtimes,
@@ -117,93 +117,93 @@ pub async fn run(config: AgentConfig, shutdown: CancellationToken) -> Result<(),
         transfer,
         events: events.clone(),
         runtime_events,
-        address: addresses.reached_at,
+        address: addresses.advertised,
         serve_address,
-        word,
+        watchdog,
         mps,
-        board,
+        exporter,
     })
     .await?;
     // Only now: the supervisor has found out without the engine what there is in containers.
-    let _looking_for_engine = engine_to_come.map(|images| {
-        let looking = look_for_engine(Arc::clone(&config), context, images, events.clone());
-        AbortOnDropHandle::new(tokio::spawn(looking))
+    let _docker_task = pending_docker.map(|images| {
+        let waiting = wait_for_docker(Arc::clone(&config), context, images, events.clone());
+        AbortOnDropHandle::new(tokio::spawn(waiting))
     });
-    let session = tokio::spawn(vital("session", session::run(way, events)));
+    let session = tokio::spawn(exit_on_panic("session", session::run(channel, events)));
     // The supervisor renews the lease while the last requests finish, so the next agent has all of it to start.
     let drained = CancellationToken::new();
     let supervising = supervisor.run(event_queue, runtime_queue, drained.clone());
     let _draining = AbortOnDropHandle::new(tokio::spawn(async move {
         shutdown.cancelled().await;
-        if let Some(door) = door {
+        if let Some(listener) = listener {
             // It has a timeout of its own.
-            let _ = door.await;
+            let _ = listener.await;
         }
         drained.cancel();
     }));
-    vital("supervisor", supervising).await;
+    exit_on_panic("supervisor", supervising).await;
     session.abort();
     relaying.abort();
     Ok(())
 }
 
-fn storage(path: &Path) -> impl FnOnce(io::Error) -> AgentError {
+fn storage_error(path: &Path) -> impl FnOnce(io::Error) -> AgentError {
     let path = path.to_owned();
     move |error| AgentError::Storage { path, error }
 }
 
 /// Makes the agent's folder and takes it for this process, for as long as the returned lock lives. The settings then
 /// name the folder in full and have the agent's own key.
-fn take_folder(config: AgentConfig) -> Result<(Arc<AgentConfig>, FileLock), AgentError> {
+fn acquire_data_folder(config: AgentConfig) -> Result<(Arc<AgentConfig>, FileLock), AgentError> {
     let folder = &config.data_folder;
-    fs::create_dir_all(folder).map_err(storage(folder))?;
+    fs::create_dir_all(folder).map_err(storage_error(folder))?;
     // Canonical, because workloads see these paths from other folders.
-    let folder = folder.canonicalize().map_err(storage(folder))?;
+    let folder = folder.canonicalize().map_err(storage_error(folder))?;
     // Logs and packages are other people's: only this user may look into it.
-    fs::set_permissions(&folder, Permissions::from_mode(0o700)).map_err(storage(&folder))?;
+    fs::set_permissions(&folder, Permissions::from_mode(0o700)).map_err(storage_error(&folder))?;
     let lock = lock(&folder)?;
-    let own_key = match (&config.standing, &config.coordinator_within) {
-        (Standing::Token(token), Some(_)) => agent_key::of_token(token),
-        _ => agent_key::load(&folder).map_err(storage(&folder))?,
+    let own_key = match (&config.auth, &config.embedded_coordinator) {
+        (AgentAuth::Token(token), Some(_)) => agent_key::from_token(token),
+        _ => agent_key::load(&folder).map_err(storage_error(&folder))?,
     };
     let config = AgentConfig {
         data_folder: folder,
-        own_key,
+        agent_key: own_key,
         ..config
     };
     Ok((Arc::new(config), lock))
 }
 
 fn lock(folder: &Path) -> Result<FileLock, AgentError> {
-    let path = folder.join(launcher::AGENTS_LOCK);
-    let file = File::create(&path).map_err(storage(&path))?;
-    let lock = FileLock::take_over(&file).map_err(storage(&path))?;
+    let path = folder.join(launcher::AGENT_LOCK_FILE);
+    let file = File::create(&path).map_err(storage_error(&path))?;
+    let lock = FileLock::take_over(&file).map_err(storage_error(&path))?;
     lock.ok_or_else(|| AgentError::InUse(folder.to_owned()))
 }
 
 /// What this machine is, and its devices.
-async fn look_at_machine(
+async fn inspect_machine(
     config: &Arc<AgentConfig>,
 ) -> Result<(Arc<dyn Telemetry>, Host), AgentError> {
     let settings = Arc::clone(config);
-    let looked = tokio::task::spawn_blocking(move || {
+    let inspection = tokio::task::spawn_blocking(move || {
         let AgentConfig {
             devices,
             node,
             data_folder,
             ..
         } = &*settings;
-        (open(devices, node, data_folder, true), info::look())
+        (open(devices, node, data_folder, true), info::detect())
     });
-    let looked = looked.await.map_err(io::Error::other);
-    let (telemetry, host) = looked.map_err(storage(&config.data_folder))?;
-    if let Some(start_anew) = config.start_anew {
-        await_devices(&telemetry, start_anew);
+    let inspection = inspection.await.map_err(io::Error::other);
+    let (telemetry, host) = inspection.map_err(storage_error(&config.data_folder))?;
+    if let Some(restart) = config.restart {
+        await_devices(&telemetry, restart);
     }
     Ok((telemetry, host))
 }
 
-fn mps_of(folder: &Path, telemetry: &dyn Telemetry) -> Arc<Mps> {
+fn new_mps(folder: &Path, telemetry: &dyn Telemetry) -> Arc<Mps> {
     let devices = telemetry.devices().into_iter();
     let caps = devices.filter_map(|device| {
         let cap = telemetry.memory_cap(&device.id)?;
@@ -212,59 +212,57 @@ fn mps_of(folder: &Path, telemetry: &dyn Telemetry) -> Arc<Mps> {
     Arc::new(Mps::new(folder, caps.collect()))
 }
 
-fn real_devices(telemetry: &dyn Telemetry) -> u32 {
+fn real_device_count(telemetry: &dyn Telemetry) -> u32 {
     let devices = telemetry.devices().into_iter();
     let devices = devices.filter(|device| !device.simulated).count();
     u32::try_from(devices).unwrap_or(u32::MAX)
 }
 
 /// Addresses of this machine.
-struct Addresses {
+struct NodeAddresses {
     /// From which it reaches the coordinators; absent: they are on this machine, or no way to them is known.
-    own: Option<IpAddr>,
+    local: Option<IpAddr>,
     /// At which other nodes reach it; absent: they do not yet.
-    reached_at: Option<IpAddr>,
+    advertised: Option<IpAddr>,
 }
 
-impl Addresses {
+impl NodeAddresses {
     async fn find(config: &AgentConfig) -> Self {
-        match &config.standing {
+        match &config.auth {
             // Who has a token alone is on the coordinators' own machine, as are all nodes that it may meet.
-            Standing::Token(_) => Self {
-                own: None,
-                reached_at: Some(Ipv4Addr::LOCALHOST.into()),
+            AgentAuth::Token(_) => Self {
+                local: None,
+                advertised: Some(Ipv4Addr::LOCALHOST.into()),
             },
-            Standing::Certificate(member) => {
-                let own = member.own_address().await;
-                let own = own.inspect_err(
+            AgentAuth::Certificate(member) => {
+                let local = member.local_address().await;
+                let local = local.inspect_err(
                     |error| tracing::warn!(%error, "no way to the coordinators is known"),
                 );
-                let own = own.ok();
+                let local = local.ok();
                 Self {
-                    own,
-                    reached_at: own.filter(|own| member.is_reached_at(*own)),
+                    local,
+                    advertised: local.filter(|local| member.is_reachable_at(*local)),
                 }
             }
         }
     }
 
     /// At which members of a gang on other machines reach those here.
-    fn of_gangs(&self) -> Option<IpAddr> {
-        self.own.filter(|address| !address.is_loopback())
+    fn gang_address(&self) -> Option<IpAddr> {
+        self.local.filter(|address| !address.is_loopback())
     }
 }
 
 /// An agent that was there before the network knows no address for its gangs, and opens no door for gateways: it starts
 /// anew when there is one.
-fn start_anew_once_reached(config: &AgentConfig) -> Option<AbortOnDropHandle<()>> {
-    let Standing::Certificate(member) = &config.standing else {
+fn restart_when_reachable(config: &AgentConfig) -> Option<AbortOnDropHandle<()>> {
+    let AgentAuth::Certificate(member) = &config.auth else {
         return None;
     };
-    let (member, start_anew) = (Arc::clone(member), config.start_anew?);
+    let (member, restart) = (Arc::clone(member), config.restart?);
     Some(AbortOnDropHandle::new(tokio::spawn(async move {
-        member
-            .look_for_address(ASK_FOR_ADDRESS_AFTER, start_anew)
-            .await;
+        member.poll_for_address(ADDRESS_RETRY_DELAY, restart).await;
     })))
 }
 
@@ -282,52 +280,58 @@ fn api_socket(config: &Arc<AgentConfig>) -> Option<ApiSocket> {
 fn process_runtime(
     config: &Arc<AgentConfig>,
     context: &Arc<NodeContext>,
-    word: &Arc<Word>,
+    watchdog: &Arc<WatchdogClient>,
 ) -> Result<Arc<ProcessRuntime>, AgentError> {
     let folder = &config.data_folder;
     let environments = folder.join("environments");
     let (python, limit) = (config.python.clone(), config.environment_limit);
-    let environments =
-        Environments::open(environments.clone(), python, limit).map_err(storage(&environments))?;
+    let environments = Environments::open(environments.clone(), python, limit)
+        .map_err(storage_error(&environments))?;
     let settings = ProcessSettings {
         launcher: config.launcher.clone(),
         launcher_arguments: config.launcher_arguments.clone(),
         folder: launcher::folder(folder),
-        word: Arc::clone(word),
+        watchdog: Arc::clone(watchdog),
     };
-    let account = Account::of(Arc::clone(config));
+    let account = Account::new(Arc::clone(config));
     let environments = Arc::new(environments);
     ProcessRuntime::open(Arc::clone(context), environments, account, settings)
-        .map_err(storage(folder))
+        .map_err(storage_error(folder))
 }
 
 /// Lets gateways on other machines in, where there are any.
-async fn open_door(
+async fn open_gateway_listener(
     config: &AgentConfig,
-    own_address: Option<IpAddr>,
-    transfer: Transfer,
-) -> Option<Door> {
-    let Standing::Certificate(member) = &config.standing else {
+    local_address: Option<IpAddr>,
+    transfer: TransferClient,
+) -> Option<ReplicaListener> {
+    let AgentAuth::Certificate(member) = &config.auth else {
         return None;
     };
     let attempts = config.data_folder.join(records::FOLDER);
     let (address, identity) = (config.serve_address, member.identity());
-    let door = Door::open_at(address, own_address, identity, attempts, Arc::new(transfer));
-    let door = door.await.inspect_err(|error| {
+    let listener = ReplicaListener::bind(
+        address,
+        local_address,
+        identity,
+        attempts,
+        Arc::new(transfer),
+    );
+    let listener = listener.await.inspect_err(|error| {
         tracing::warn!(%error, "models served here can be asked from this machine alone");
     });
-    door.ok()
+    listener.ok()
 }
 
 /// What the supervisor writes metrics on, and who hands them out.
-fn serve_metrics(endpoint: MetricsEndpoint) -> (Board, AbortOnDropHandle<()>) {
-    let board = Board::default();
-    let serving = prometheus::serve_at(endpoint.address, board.clone(), endpoint.process);
-    (board, AbortOnDropHandle::new(tokio::spawn(serving)))
+fn serve_metrics(endpoint: MetricsEndpoint) -> (MetricsExporter, AbortOnDropHandle<()>) {
+    let exporter = MetricsExporter::default();
+    let serving = prometheus::serve_at(endpoint.address, exporter.clone(), endpoint.process);
+    (exporter, AbortOnDropHandle::new(tokio::spawn(serving)))
 }
 
 /// Tells the supervisor of a container engine that was away when the agent started.
-async fn look_for_engine(
+async fn wait_for_docker(
     config: Arc<AgentConfig>,
     context: Arc<NodeContext>,
     images: ImageSettings,
@@ -338,12 +342,12 @@ async fn look_for_engine(
         &config.data_folder,
         images
     ));
-    let docker = match timeout(ENGINE_WITHIN, &mut docker).await {
+    let docker = match timeout(DOCKER_TIMEOUT, &mut docker).await {
         Ok(docker) => docker,
         Err(_) => {
-            let _ = events.send(Event::EngineAway);
+            let _ = events.send(Event::DockerTimedOut);
             docker.await
         }
     };
-    let _ = events.send(Event::EngineFound(docker));
+    let _ = events.send(Event::DockerConnected(docker));
 }

@@ -1,6 +1,8 @@
 //! The launcher as a real process: exactly once, exit codes and signals kept, nothing left behind.
 
-use agent::launcher::{Answer, Event, Request, Running, StartRequest, Watch, decode, encode};
+use agent::launcher::{
+    Event, Request, Response, RunningProcess, StartRequest, WatchdogUpdate, decode, encode,
+};
 use agent_core::Lease;
 use agent_runtime::attempt::exit::ExitRecord;
 use platform_e2e::{eventually, preconditions, skip_part};
@@ -16,7 +18,7 @@ struct Launcher {
     process: Child,
 }
 
-struct Line {
+struct Connection {
     stream: UnixStream,
     input: Vec<u8>,
 }
@@ -39,9 +41,9 @@ impl Launcher {
         Self::spawn_as(&["launcher"], folder)
     }
 
-    fn spawn_as(what: &[&str], folder: &Path) -> Child {
+    fn spawn_as(args: &[&str], folder: &Path) -> Child {
         Command::new(env!("CARGO_BIN_EXE_agent-harness"))
-            .args(what)
+            .args(args)
             .arg("--socket")
             .arg(folder.join("launcher.sock"))
             .spawn()
@@ -49,30 +51,30 @@ impl Launcher {
     }
 
     /// As soon as it can be reached.
-    fn reach(&self) -> UnixStream {
+    fn connect_socket(&self) -> UnixStream {
         let socket = self.folder.path().join("launcher.sock");
-        let until = Instant::now() + Duration::from_secs(60);
+        let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             match UnixStream::connect(&socket) {
                 Ok(stream) => return stream,
-                Err(error) if Instant::now() > until => panic!("{error}"),
+                Err(error) if Instant::now() > deadline => panic!("{error}"),
                 Err(_) => std::thread::yield_now(),
             }
         }
     }
 
-    fn connect(&self) -> (Line, Vec<Running>) {
-        let stream = self.reach();
+    fn connect(&self) -> (Connection, Vec<RunningProcess>) {
+        let stream = self.connect_socket();
         stream
             .set_read_timeout(Some(Duration::from_secs(60)))
             .unwrap();
-        let mut line = Line {
+        let mut connection = Connection {
             stream,
             input: Vec::new(),
         };
-        match line.answer() {
-            Answer::Table(table) => (line, table),
-            Answer::Events(events) => panic!("the table comes first: {events:?}"),
+        match connection.read_response() {
+            Response::Table(table) => (connection, table),
+            Response::Events(events) => panic!("the table comes first: {events:?}"),
         }
     }
 
@@ -113,12 +115,12 @@ impl Launcher {
             length_us: 2_000_000,
             end_us: boottime_us() + left_ms * 1_000,
         };
-        let watch = Watch {
+        let watch = WatchdogUpdate {
             lease: Some(lease),
             attempts: self.folder.path().to_owned(),
             engine: None,
         };
-        watch.tell(self.folder.path()).unwrap();
+        watch.send(self.folder.path()).unwrap();
         lease
     }
 }
@@ -130,17 +132,17 @@ impl Drop for Launcher {
     }
 }
 
-impl Line {
+impl Connection {
     fn send(&mut self, request: &Request) {
         let mut frame = Vec::new();
         encode(request, &mut frame).unwrap();
         self.stream.write_all(&frame).unwrap();
     }
 
-    fn answer(&mut self) -> Answer {
+    fn read_response(&mut self) -> Response {
         loop {
-            if let Some(answer) = decode(&mut self.input).unwrap() {
-                return answer;
+            if let Some(response) = decode(&mut self.input).unwrap() {
+                return response;
             }
             let mut chunk = [0; 65_536];
             let read = self.stream.read(&mut chunk).unwrap();
@@ -153,7 +155,7 @@ impl Line {
     fn events(&mut self, count: usize) -> Vec<Event> {
         let mut all = Vec::new();
         while all.len() < count {
-            if let Answer::Events(events) = self.answer() {
+            if let Response::Events(events) = self.read_response() {
                 all.extend(events);
             }
         }
@@ -169,29 +171,29 @@ fn ended(events: &[Event]) -> Option<&ExitRecord> {
 }
 
 #[test]
-fn exit_codes_signals_and_output_are_kept() {
+fn records_exit_codes_signals_and_output() {
     let launcher = Launcher::start();
-    let (mut line, table) = launcher.connect();
+    let (mut connection, table) = launcher.connect();
     assert!(table.is_empty());
-    line.send(&Request::Start(vec![
+    connection.send(&Request::Start(vec![
         launcher.request("run-1-1-0", "echo out; echo err >&2; exit 7"),
     ]));
-    let events = line.events(2);
+    let events = connection.events(2);
     assert_eq!(ended(&events).unwrap().code, Some(7));
     assert_eq!(launcher.exit("run-1-1-0").code, Some(7));
     let log = fs::read_to_string(launcher.path("run-1-1-0", "log")).unwrap();
     assert_eq!(log, "out\nerr\n");
-    line.send(&Request::Start(vec![
+    connection.send(&Request::Start(vec![
         launcher.request("run-2-1-0", "kill -TERM $$; sleep 60"),
     ]));
-    assert_eq!(ended(&line.events(2)).unwrap().signal, Some(15));
+    assert_eq!(ended(&connection.events(2)).unwrap().signal, Some(15));
     assert_eq!(launcher.exit("run-2-1-0").signal, Some(15));
 }
 
 #[test]
-fn the_same_name_twice_starts_once_also_after_it_has_ended() {
+fn duplicate_start_is_idempotent_even_after_exit() {
     let launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
+    let (mut connection, _) = launcher.connect();
     let request = launcher.request("run-1-1-0", "echo started; read line < gate");
     assert!(
         Command::new("mkfifo")
@@ -200,46 +202,46 @@ fn the_same_name_twice_starts_once_also_after_it_has_ended() {
             .unwrap()
             .success()
     );
-    line.send(&Request::Start(vec![request.clone(), request.clone()]));
-    let events = line.events(2);
+    connection.send(&Request::Start(vec![request.clone(), request.clone()]));
+    let events = connection.events(2);
     assert!(
         matches!(&events[..], [Event::Started(one), Event::Started(two)] if one.process == two.process)
     );
     fs::write(launcher.path("run-1-1-0", "gate"), "go\n").unwrap();
-    assert_eq!(ended(&line.events(1)).unwrap().code, Some(0));
-    line.send(&Request::Start(vec![request]));
-    assert_eq!(ended(&line.events(1)).unwrap().code, Some(0));
+    assert_eq!(ended(&connection.events(1)).unwrap().code, Some(0));
+    connection.send(&Request::Start(vec![request]));
+    assert_eq!(ended(&connection.events(1)).unwrap().code, Some(0));
     let log = fs::read_to_string(launcher.path("run-1-1-0", "log")).unwrap();
     assert_eq!(log, "started\n");
 }
 
 #[test]
-fn a_workload_outlives_the_agents_connection_and_is_found_in_the_table() {
+fn workload_survives_agent_reconnect() {
     let launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
-    line.send(&Request::Start(vec![
+    let (mut connection, _) = launcher.connect();
+    connection.send(&Request::Start(vec![
         launcher.request("run-1-1-0", "sleep 60"),
     ]));
-    line.events(1);
-    drop(line);
-    let (mut line, table) = launcher.connect();
+    connection.events(1);
+    drop(connection);
+    let (mut connection, table) = launcher.connect();
     assert_eq!(table.len(), 1);
     assert_eq!(table[0].name, "run-1-1-0");
-    line.send(&Request::Signal {
+    connection.send(&Request::Signal {
         name: "run-1-1-0".into(),
         signal: 9,
     });
-    assert_eq!(ended(&line.events(1)).unwrap().signal, Some(9));
+    assert_eq!(ended(&connection.events(1)).unwrap().signal, Some(9));
 }
 
 #[test]
-fn a_missing_command_is_the_users_fault_and_says_where_it_was_looked_for() {
+fn missing_command_is_user_error_showing_path() {
     let launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
+    let (mut connection, _) = launcher.connect();
     let mut request = launcher.request("run-1-1-0", "");
     request.command = vec!["no-such-command".into()];
-    line.send(&Request::Start(vec![request]));
-    let events = line.events(1);
+    connection.send(&Request::Start(vec![request]));
+    let events = connection.events(1);
     let [
         Event::Failed {
             message,
@@ -259,7 +261,7 @@ fn a_missing_command_is_the_users_fault_and_says_where_it_was_looked_for() {
 }
 
 #[test]
-fn a_run_is_not_spared_as_its_launcher_is_when_memory_runs_out() {
+fn run_does_not_inherit_launcher_oom_protection() {
     let mut cases = vec![("run-1-1-0", "300", "300")];
     if preconditions::succeeds("sh", &["-c", "echo -300 >/proc/self/oom_score_adj"]) {
         cases.push(("run-2-1-0", "-300", "0"));
@@ -267,86 +269,86 @@ fn a_run_is_not_spared_as_its_launcher_is_when_memory_runs_out() {
         skip_part("the negative score case", "needs CAP_SYS_RESOURCE");
     }
     let launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
+    let (mut connection, _) = launcher.connect();
     let process = launcher.process.id().to_string();
     let score = Path::new("/proc").join(process).join("oom_score_adj");
-    for (name, of_launcher, of_run) in cases {
-        fs::write(&score, of_launcher).unwrap();
-        line.send(&Request::Start(vec![
+    for (name, launcher_score, run_score) in cases {
+        fs::write(&score, launcher_score).unwrap();
+        connection.send(&Request::Start(vec![
             launcher.request(name, "cat /proc/self/oom_score_adj"),
         ]));
-        line.events(2);
+        connection.events(2);
         let log = fs::read_to_string(launcher.path(name, "log")).unwrap();
-        assert_eq!(log.trim(), of_run);
+        assert_eq!(log.trim(), run_score);
     }
 }
 
 #[test]
-fn children_left_in_the_group_end_with_their_leader() {
+fn process_group_is_killed_when_leader_exits() {
     let launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
-    line.send(&Request::Start(vec![
+    let (mut cmdline, _) = launcher.connect();
+    cmdline.send(&Request::Start(vec![
         launcher.request("run-1-1-0", "sleep 1000 & echo $!"),
     ]));
-    line.events(2);
+    cmdline.events(2);
     let log = fs::read_to_string(launcher.path("run-1-1-0", "log")).unwrap();
-    let until = Instant::now() + Duration::from_secs(60);
-    let left = Path::new("/proc").join(log.trim()).join("cmdline");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let proc_path = Path::new("/proc").join(log.trim()).join("cmdline");
     // A zombie has an empty command line until its new parent reaps it.
-    while fs::read(&left).is_ok_and(|line| !line.is_empty()) {
-        assert!(Instant::now() < until, "it still lives");
+    while fs::read(&proc_path).is_ok_and(|cmdline| !cmdline.is_empty()) {
+        assert!(Instant::now() < deadline, "it still lives");
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn when_the_launcher_dies_its_workloads_die_and_a_second_one_knows_that_they_had_started() {
+fn launcher_crash_kills_workloads_and_successor_reports_them_lost() {
     let mut launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
+    let (mut cmdline, _) = launcher.connect();
     let request = launcher.request("run-1-1-0", "sleep 1000");
-    line.send(&Request::Start(vec![request.clone()]));
-    let events = line.events(1);
+    cmdline.send(&Request::Start(vec![request.clone()]));
+    let events = cmdline.events(1);
     let [Event::Started(running)] = &events[..] else {
         panic!("{events:?}");
     };
     launcher.process.kill().unwrap();
     launcher.process.wait().unwrap();
     let proc = Path::new("/proc").join(running.process.to_string());
-    let until = Instant::now() + Duration::from_secs(60);
-    while fs::read(proc.join("cmdline")).is_ok_and(|line| !line.is_empty()) {
-        assert!(Instant::now() < until, "it outlived the launcher");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while fs::read(proc.join("cmdline")).is_ok_and(|cmdline| !cmdline.is_empty()) {
+        assert!(Instant::now() < deadline, "it outlived the launcher");
         std::thread::yield_now();
     }
     launcher.process = Launcher::spawn(launcher.folder.path());
-    let (mut line, table) = launcher.connect();
+    let (mut cmdline, table) = launcher.connect();
     assert!(table.is_empty());
-    line.send(&Request::Start(vec![request]));
-    let events = line.events(1);
+    cmdline.send(&Request::Start(vec![request]));
+    let events = cmdline.events(1);
     assert!(ended(&events).unwrap().lost.is_some());
 }
 
 #[test]
-fn a_lease_that_nobody_renews_ends_what_is_fenced_and_leaves_what_is_kept() {
+fn expired_lease_kills_only_runs_with_fencing_enabled() {
     let launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
-    let kept = launcher.request("run-3-1-0", "sleep 1000");
+    let (mut connection, _) = launcher.connect();
+    let unfenced = launcher.request("run-3-1-0", "sleep 1000");
     let record = r#"{"version":1,"boot_id":"b","assignment":{"key":{"run":3,"attempt":1,"member":0},"epoch":3,"intent":"run","grace_ms":0,"workload":{"name":"n","command":[]},"member_count":1,"fence":false}}"#;
-    fs::write(kept.folder.join("assignment.json"), record).unwrap();
-    line.send(&Request::Start(vec![
+    fs::write(unfenced.folder.join("assignment.json"), record).unwrap();
+    connection.send(&Request::Start(vec![
         launcher.request("run-1-1-0", "sleep 1000"),
         launcher.request(
             "run-2-1-0",
             "trap '' TERM; echo deaf; sleep 1000 & wait; wait",
         ),
-        kept,
+        unfenced,
     ]));
-    line.events(3);
+    connection.events(3);
     let log = launcher.path("run-2-1-0", "log");
     while fs::read(&log).unwrap_or_default().is_empty() {
         std::thread::yield_now();
     }
     // The agent is gone. The second lease is in place of the first.
-    drop(line);
+    drop(connection);
     launcher.lease(1_200);
     let lease = launcher.lease(2_000);
     for (name, signal) in [("run-1-1-0", 15), ("run-2-1-0", 9)] {
@@ -360,23 +362,23 @@ fn a_lease_that_nobody_renews_ends_what_is_fenced_and_leaves_what_is_kept() {
         assert_eq!(launcher.exit(name).signal, Some(signal), "{name}");
         assert!(launcher.path(name, "fenced").exists());
     }
-    let (mut line, table) = launcher.connect();
+    let (mut connection, table) = launcher.connect();
     assert_eq!(table.len(), 1, "{table:?}");
     assert_eq!(table[0].name, "run-3-1-0");
     // What comes too late starts nothing, until there is a lease again.
     let late = launcher.request("run-4-1-0", "true");
-    line.send(&Request::Start(vec![late]));
-    assert!(ended(&line.events(1)).unwrap().lost.is_some());
+    connection.send(&Request::Start(vec![late]));
+    assert!(ended(&connection.events(1)).unwrap().lost.is_some());
     assert!(!launcher.path("run-4-1-0", "started.json").exists());
     launcher.lease(60_000);
-    line.send(&Request::Start(vec![launcher.request("run-5-1-0", "true")]));
-    assert_eq!(ended(&line.events(2)).unwrap().code, Some(0));
+    connection.send(&Request::Start(vec![launcher.request("run-5-1-0", "true")]));
+    assert_eq!(ended(&connection.events(2)).unwrap().code, Some(0));
 }
 
 #[test]
-fn a_service_that_is_stopped_lets_its_runs_save_and_takes_none_for_done() {
+fn service_stop_lets_runs_save_and_marks_them_lost() {
     let mut launcher = Launcher::start_service();
-    let (mut line, _) = launcher.connect();
+    let (mut cmdline, _) = launcher.connect();
     let record = r#"{"version":1,"boot_id":"b","assignment":{"key":{"run":1,"attempt":1,"member":0},"epoch":3,"intent":"run","grace_ms":3000,"workload":{"name":"n","command":[]},"member_count":1,"fence":true}}"#;
     let scripts = [
         (
@@ -390,53 +392,53 @@ fn a_service_that_is_stopped_lets_its_runs_save_and_takes_none_for_done() {
         fs::write(request.folder.join("assignment.json"), record).unwrap();
         request
     });
-    line.send(&Request::Start(requests.into()));
-    let started = line.events(2);
+    cmdline.send(&Request::Start(requests.into()));
+    let started = cmdline.events(2);
     let log = |name: &str| fs::read_to_string(launcher.path(name, "log")).unwrap_or_default();
     while scripts.iter().any(|(name, _)| log(name).is_empty()) {
         std::thread::yield_now();
     }
     let process = rustix::process::Pid::from_child(&launcher.process);
     rustix::process::kill_process(process, rustix::process::Signal::TERM).unwrap();
-    let events = line.events(1);
+    let events = cmdline.events(1);
     let saved = ended(&events).unwrap();
     assert_eq!((saved.code, saved.lost.is_some()), (Some(0), true));
     assert!(log("run-1-1-0").contains("saved"));
     assert!(launcher.process.wait().unwrap().success());
-    let until = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + Duration::from_secs(60);
     for event in &started {
         let Event::Started(running) = event else {
             panic!("{event:?}");
         };
-        let left = Path::new("/proc").join(running.process.to_string());
-        while fs::read(left.join("cmdline")).is_ok_and(|line| !line.is_empty()) {
-            assert!(Instant::now() < until, "it outlived the service");
+        let proc_path = Path::new("/proc").join(running.process.to_string());
+        while fs::read(proc_path.join("cmdline")).is_ok_and(|cmdline| !cmdline.is_empty()) {
+            assert!(Instant::now() < deadline, "it outlived the service");
             std::thread::yield_now();
         }
     }
 }
 
 #[test]
-fn a_launcher_that_can_be_reached_can_be_told_of_the_lease() {
+fn accepts_lease_as_soon_as_socket_is_reachable() {
     for _ in 0..100 {
         let launcher = Launcher::start();
-        let _stream = launcher.reach();
+        let _stream = launcher.connect_socket();
         launcher.lease(60_000);
     }
 }
 
 #[test]
-fn an_agent_that_is_there_and_does_nothing_is_given_until_the_last_moment() {
+fn fencing_waits_until_kill_deadline_while_agent_is_connected() {
     let launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
+    let (mut connection, _) = launcher.connect();
     // One that leaves its group is found all the same.
     let mut request = launcher.request("run-1-1-0", "setsid sleep 1000 & echo $!; wait");
     let spool = launcher.path("run-1-1-0", "spool").display().to_string();
     request.environment.push(("PLATFORM_SPOOL".into(), spool));
-    line.send(&Request::Start(vec![request]));
-    line.events(1);
+    connection.send(&Request::Start(vec![request]));
+    connection.events(1);
     let lease = launcher.lease(1_000);
-    assert_eq!(ended(&line.events(1)).unwrap().signal, Some(9));
+    assert_eq!(ended(&connection.events(1)).unwrap().signal, Some(9));
     assert!(boottime_us() >= lease.kill_at_us());
     let escaped = fs::read_to_string(launcher.path("run-1-1-0", "log")).unwrap();
     let escaped = Path::new("/proc").join(escaped.trim()).join("cmdline");
@@ -447,7 +449,7 @@ fn an_agent_that_is_there_and_does_nothing_is_given_until_the_last_moment() {
 }
 
 #[test]
-fn a_second_launcher_in_the_same_folder_leaves_at_once() {
+fn second_launcher_in_same_folder_exits_immediately() {
     let launcher = Launcher::start();
     let (_line, _) = launcher.connect();
     let mut second = Launcher::spawn(launcher.folder.path());
@@ -455,9 +457,9 @@ fn a_second_launcher_in_the_same_folder_leaves_at_once() {
 }
 
 #[test]
-fn a_burst_of_starts_all_end() {
+fn burst_of_starts_completes() {
     let launcher = Launcher::start();
-    let (mut line, _) = launcher.connect();
+    let (mut connection, _) = launcher.connect();
     let count = 500;
     let starts: Vec<StartRequest> = (0..count)
         .map(|run| {
@@ -466,11 +468,11 @@ fn a_burst_of_starts_all_end() {
             request
         })
         .collect();
-    line.send(&Request::Start(starts));
-    let events = line.events(2 * count);
-    let good = events
+    connection.send(&Request::Start(starts));
+    let events = connection.events(2 * count);
+    let succeeded = events
         .iter()
         .filter(|event| matches!(event, Event::Ended { exit, .. } if exit.code == Some(0)))
         .count();
-    assert_eq!(good, count);
+    assert_eq!(succeeded, count);
 }

@@ -39,7 +39,7 @@ impl Connection {
     }
 
     /// One request whose answer's head has come.
-    pub async fn start(
+    pub async fn request_stream(
         &self,
         method: Method,
         path: &str,
@@ -56,17 +56,17 @@ impl Connection {
         }
         let mut sender = self.sender.clone();
         sender.ready().await?;
-        let answer = sender.send_request(request.body(Full::new(body))?).await?;
-        let status = answer.status();
+        let response = sender.send_request(request.body(Full::new(body))?).await?;
+        let status = response.status();
         if !status.is_success() {
-            let body = answer.into_body().collect().await?.to_bytes();
+            let body = response.into_body().collect().await?.to_bytes();
             anyhow::bail!("{path}: {status} {}", String::from_utf8_lossy(&body));
         }
-        Ok(answer.into_body())
+        Ok(response.into_body())
     }
 
     /// One request and its whole answer.
-    pub async fn ask(
+    pub async fn request_json(
         &self,
         method: Method,
         path: &str,
@@ -74,7 +74,7 @@ impl Connection {
         body: Bytes,
     ) -> Result<Value> {
         let body = self
-            .start(method, path, key, body)
+            .request_stream(method, path, key, body)
             .await?
             .collect()
             .await?
@@ -85,25 +85,28 @@ impl Connection {
     /// Submits a spec and answers the run's id.
     pub async fn submit(&self, key: &str, spec: &Value) -> Result<String> {
         let body = serde_json::to_vec(&serde_json::json!({ "spec": spec }))?;
-        let answer = self
-            .ask(Method::POST, "/v1/runs", Some(key), body.into())
+        let response = self
+            .request_json(Method::POST, "/v1/runs", Some(key), body.into())
             .await?;
-        let id = answer["run"]["id"].as_str().unwrap_or_default().to_owned();
-        ensure!(!id.is_empty(), "no run in {answer}");
+        let id = response["run"]["id"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
+        ensure!(!id.is_empty(), "no run in {response}");
         Ok(id)
     }
 
     /// Cordons or uncordons every node, so that a queue can be filled before it is let go.
-    pub async fn every_node(&self, change: &str) -> Result<()> {
+    pub async fn update_all_nodes(&self, change: &str) -> Result<()> {
         let nodes = self
-            .ask(Method::GET, "/v1/nodes", None, Bytes::new())
+            .request_json(Method::GET, "/v1/nodes", None, Bytes::new())
             .await?;
         for node in nodes["nodes"].as_array().context("no nodes")? {
             let path = format!(
                 "/v1/nodes/{}/{change}",
                 node["name"].as_str().unwrap_or_default()
             );
-            self.ask(
+            self.request_json(
                 Method::POST,
                 &path,
                 Some(&format!("{change}-{path}")),

@@ -8,7 +8,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use platform_e2e::Cluster;
 use platform_proto::http::IDEMPOTENCY_KEY;
-use platform_transport::{Connector, SERVER_NAME, connector, plain_config};
+use platform_transport::{Connector, SERVER_NAME, anonymous_client_config, connector};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,12 +20,12 @@ const CONNECTIONS: usize = 8;
 
 /// What a caller wants to know of the answer: reading more would be measured too.
 #[derive(Deserialize)]
-struct Submitted {
-    run: Named,
+struct SubmitReply {
+    run: RunRef,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct RunRef {
     id: String,
 }
 
@@ -55,7 +55,7 @@ impl Coordinators {
         .await?;
         let client: Value =
             serde_json::from_slice(&std::fs::read(cluster.home().join("client.json"))?)?;
-        let trust = plain_config(client["authority"].as_str())?;
+        let tls_config = anonymous_client_config(client["authority"].as_str())?;
         let urls = cluster.urls();
         let addresses: Vec<http::Uri> =
             urls.split(',').map(str::parse).collect::<Result<_, _>>()?;
@@ -64,7 +64,7 @@ impl Coordinators {
             // As a client does that has found the leader once.
             let mut addresses = addresses.clone();
             addresses.rotate_left(leader);
-            let any = connector(trust.clone()).to_any_of(addresses);
+            let any = connector(tls_config.clone()).with_addresses(addresses);
             Client::builder(TokioExecutor::new()).build(any)
         });
         let spec = json!({"name": "bench", "command": ["/bin/true"], "tags": {"team": "bench"}});
@@ -97,32 +97,40 @@ impl Coordinators {
     /// Does something with the cluster's processes, beside those who ask it.
     pub async fn with<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&mut Cluster) -> T + Send + 'static,
+        action: impl FnOnce(&mut Cluster) -> T + Send + 'static,
     ) -> Result<T> {
         let cluster = Arc::clone(&self.cluster);
-        let acted = tokio::task::spawn_blocking(move || {
-            act(&mut cluster.lock().unwrap_or_else(PoisonError::into_inner))
+        let task = tokio::task::spawn_blocking(move || {
+            action(&mut cluster.lock().unwrap_or_else(PoisonError::into_inner))
         });
-        Ok(acted.await?)
+        Ok(task.await?)
     }
 
     /// Submits a run that will wait, as often as need be until it is acknowledged. Answers its id.
     pub async fn submit(&self, client: usize, key: u64) -> Result<String> {
         let key = format!("key-{key}");
-        let answer = self.change(client, "/v1/runs", &key, self.body.clone());
-        let answer: Submitted = serde_json::from_slice(&answer.await?)?;
+        let response = self.post_with_retry(client, "/v1/runs", &key, self.body.clone());
+        let response: SubmitReply = serde_json::from_slice(&response.await?)?;
         self.writes.fetch_add(1, Ordering::Relaxed);
-        Ok(answer.run.id)
+        Ok(response.run.id)
     }
 
     /// Cancels a run.
     pub async fn cancel(&self, client: usize, run: &str) -> Result<()> {
         let (path, key) = (format!("/v1/runs/{run}/cancel"), format!("cancel-{run}"));
         let body = Bytes::from_static(b"{}");
-        self.change(client, &path, &key, body).await.map(drop)
+        self.post_with_retry(client, &path, &key, body)
+            .await
+            .map(drop)
     }
 
-    async fn change(&self, client: usize, path: &str, key: &str, body: Bytes) -> Result<Bytes> {
+    async fn post_with_retry(
+        &self,
+        client: usize,
+        path: &str,
+        key: &str,
+        body: Bytes,
+    ) -> Result<Bytes> {
         let http = &self.connections[client % CONNECTIONS];
         loop {
             let request = Request::post(format!("https://{SERVER_NAME}{path}"))
@@ -130,9 +138,9 @@ impl Coordinators {
                 .header(header::CONTENT_TYPE, "application/json")
                 .header(IDEMPOTENCY_KEY, key)
                 .body(Full::new(body.clone()))?;
-            if let Ok(answer) = http.request(request).await {
-                let status = answer.status();
-                let body = answer.into_body().collect().await;
+            if let Ok(response) = http.request(request).await {
+                let status = response.status();
+                let body = response.into_body().collect().await;
                 match body {
                     Ok(body) if status.is_success() => return Ok(body.to_bytes()),
                     body => anyhow::ensure!(

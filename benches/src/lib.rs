@@ -31,26 +31,26 @@ pub fn next_key() -> u64 {
 /// # Errors
 ///
 /// The first that a caller had.
-pub async fn time_calls<Asked: Future<Output = Result<()>> + Send>(
+pub async fn time_calls<Fut: Future<Output = Result<()>> + Send>(
     callers: usize,
-    goes_on: impl Fn() -> bool + Clone + Send + 'static,
-    ask: impl Fn(usize) -> Asked + Clone + Send + 'static,
+    running: impl Fn() -> bool + Clone + Send + 'static,
+    call: impl Fn(usize) -> Fut + Clone + Send + 'static,
 ) -> Result<Vec<Duration>> {
-    let mut asking = tokio::task::JoinSet::new();
+    let mut tasks = tokio::task::JoinSet::new();
     for caller in 0..callers {
-        let (goes_on, ask) = (goes_on.clone(), ask.clone());
-        asking.spawn(async move {
+        let (running, call) = (running.clone(), call.clone());
+        tasks.spawn(async move {
             let mut times = Vec::new();
-            while goes_on() {
-                let asked = Instant::now();
-                ask(caller).await?;
-                times.push(asked.elapsed());
+            while running() {
+                let started = Instant::now();
+                call(caller).await?;
+                times.push(started.elapsed());
             }
             anyhow::Ok(times)
         });
     }
     let mut times = Vec::new();
-    while let Some(done) = asking.join_next().await {
+    while let Some(done) = tasks.join_next().await {
         times.extend(done??);
     }
     times.sort();
@@ -63,21 +63,21 @@ pub async fn time_calls<Asked: Future<Output = Result<()>> + Send>(
 /// # Errors
 ///
 /// The argument is no number.
-pub fn three_sizes(most: u64) -> Result<[u64; 3]> {
-    let said = std::env::args().nth(1);
-    let most = said.map_or(Ok(most), |text| text.parse())?;
-    Ok([most / 100, most / 10, most])
+pub fn three_sizes(max: u64) -> Result<[u64; 3]> {
+    let argument = std::env::args().nth(1);
+    let max = argument.map_or(Ok(max), |text| text.parse())?;
+    Ok([max / 100, max / 10, max])
 }
 
 /// Prints the one line of a bench: the figure, its unit, its aim, and what else was seen.
-pub fn print(bench: &str, value: f64, unit: &str, aim: &str, more: Value) {
+pub fn print(bench: &str, value: f64, unit: &str, target: &str, details: Value) {
     let mut line = Map::new();
     line.insert("bench".to_owned(), bench.into());
     line.insert("value".to_owned(), rounded(value));
     line.insert("unit".to_owned(), unit.into());
-    line.insert("aim".to_owned(), aim.into());
-    if let Value::Object(more) = more {
-        for (name, value) in more {
+    line.insert("aim".to_owned(), target.into());
+    if let Value::Object(details) = details {
+        for (name, value) in details {
             let value = value
                 .as_f64()
                 .filter(|_| value.is_f64())
@@ -94,9 +94,9 @@ fn rounded(value: f64) -> Value {
 }
 
 /// The value below which this part of the sorted times lies, in milliseconds.
-pub fn percentile_ms(sorted: &[Duration], part: f64) -> f64 {
-    let at = ((sorted.len() as f64 - 1.0) * part).round() as usize;
+pub fn percentile_ms(sorted: &[Duration], quantile: f64) -> f64 {
+    let index = ((sorted.len() as f64 - 1.0) * quantile).round() as usize;
     sorted
-        .get(at)
+        .get(index)
         .map_or(f64::NAN, |time| time.as_secs_f64() * 1000.0)
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// In which `/proc` counts CPU time, on every Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
-const LONG_ENOUGH: Duration = Duration::from_secs(2);
+const MEASURE_DURATION: Duration = Duration::from_secs(2);
 
 /// CPU time that a process has used: the same on a busy machine as on a quiet one, but for its caches.
 pub fn cpu_seconds(process: u32) -> Result<f64> {
@@ -24,16 +24,16 @@ pub fn cpu_seconds(process: u32) -> Result<f64> {
 /// How often a second `/bin/true` can be started and waited for, by two threads that do nothing else.
 pub fn spawn_per_second() -> Result<f64> {
     let started = Instant::now();
-    let one = || -> std::io::Result<u64> {
+    let spawn_loop = || -> std::io::Result<u64> {
         let mut count = 0;
-        while started.elapsed() < LONG_ENOUGH {
+        while started.elapsed() < MEASURE_DURATION {
             Command::new("/bin/true").stdin(Stdio::null()).status()?;
             count += 1;
         }
         Ok(count)
     };
     let counts = std::thread::scope(|scope| {
-        let threads = [scope.spawn(one), scope.spawn(one)];
+        let threads = [scope.spawn(spawn_loop), scope.spawn(spawn_loop)];
         threads.map(|thread| thread.join().unwrap_or(Ok(0)))
     });
     let mut sum = 0;
@@ -48,7 +48,7 @@ pub fn fdatasync_per_second(folder: &Path) -> Result<f64> {
     let mut file = File::create(folder.join("fdatasync"))?;
     let started = Instant::now();
     let mut count = 0;
-    while started.elapsed() < LONG_ENOUGH {
+    while started.elapsed() < MEASURE_DURATION {
         file.write_all(&[7; 512])?;
         rustix::fs::fdatasync(&file)?;
         count += 1;

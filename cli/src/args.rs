@@ -12,7 +12,7 @@ use cli_commands::access::invitation::Invite;
 use cli_commands::access::login::Login;
 use cli_commands::access::open::Open;
 use cli_commands::access::secrets::Secrets;
-use cli_commands::access::sso::SignOn;
+use cli_commands::access::sso::Sso;
 use cli_commands::access::tokens::Tokens;
 use cli_commands::cluster::nodes::Nodes;
 use cli_commands::cluster::policy::Policy;
@@ -51,7 +51,7 @@ use cli_daemon::services::launcher::Launcher;
 use cli_daemon::services::up::Up;
 use cli_daemon::settings::CheckSettings;
 
-const AFTER: &str = "\
+const AFTER_HELP: &str = "\
 Examples:
   platform up --devices 2xA100-80G    # start with simulated GPUs
   platform start                      # train and deploy a first model
@@ -67,7 +67,7 @@ Run `platform COMMAND --help` for the options and examples of a command.";
 #[command(
     name = "platform",
     version,
-    after_help = AFTER,
+    after_help = AFTER_HELP,
     max_term_width = 80,
     subcommand_required = true,
     arg_required_else_help = true,
@@ -223,7 +223,7 @@ pub enum Command {
     Tokens(Tokens),
     /// Configure single sign-on (OpenID Connect)
     #[command(subcommand, name = "sso", alias = "sign-on")]
-    SignOn(SignOn),
+    SignOn(Sso),
 
     /// Print a shell completion script
     Completion(Completion),

@@ -40,21 +40,21 @@ pub fn reference() -> String {
          `$PLATFORM_HOME/client.json` (default `~/.engineersofai-platform/client.json`), which `platform up` and \
          `platform login` write.\n",
     );
-    for (path, help) in helps() {
+    for (path, help) in help_texts() {
         page.push_str(&format!("\n## {path}\n\n```text\n{help}```\n"));
     }
     page
 }
 
 /// The help of every command that is not hidden, by its full name.
-pub fn helps() -> Vec<(String, String)> {
-    let mut helps = Vec::new();
+pub fn help_texts() -> Vec<(String, String)> {
+    let mut help_texts = Vec::new();
     // A fixed width, so that neither a terminal nor a test changes the page.
-    collect(definition().term_width(80), "platform", &mut helps);
-    helps
+    collect(definition().term_width(80), "platform", &mut help_texts);
+    help_texts
 }
 
-fn collect(mut command: clap::Command, path: &str, helps: &mut Vec<(String, String)>) {
+fn collect(mut command: clap::Command, path: &str, help_texts: &mut Vec<(String, String)>) {
     command.build();
     let lines: Vec<String> = command
         .render_long_help()
@@ -62,12 +62,12 @@ fn collect(mut command: clap::Command, path: &str, helps: &mut Vec<(String, Stri
         .lines()
         .map(|line| format!("{}\n", line.trim_end()))
         .collect();
-    helps.push((path.to_owned(), lines.concat()));
+    help_texts.push((path.to_owned(), lines.concat()));
     for nested in command
         .get_subcommands()
         .filter(|nested| !nested.is_hide_set())
     {
         let path = format!("{path} {}", nested.get_name());
-        collect(nested.clone().term_width(80), &path, helps);
+        collect(nested.clone().term_width(80), &path, help_texts);
     }
 }

@@ -14,7 +14,7 @@ use cli_commands::runs::{self, artifacts, cancel, decisions, exec, logs, rerun, 
 use cli_commands::serving::{approvals, deploy, deployments, predict};
 use cli_commands::support::{adoption, alerts, calendar, friction, notifications, people};
 use cli_commands::tracking::models;
-use cli_daemon::args::{Agent, AgentVerb, Service};
+use cli_daemon::args::{Agent, AgentCommand, Service};
 use cli_daemon::services::{agent, coordinator, gateway, launcher, up};
 use cli_daemon::{cluster, doctor, install, settings};
 use cli_output::Printer;
@@ -28,39 +28,39 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
     let global = &global.with_token(printer)?;
     let client = || global.client();
     match command {
-        Command::Start(args) => ask(start::run(global, printer, args)),
-        Command::Templates(verb) => ask(templates::run(global, printer, verb)),
-        Command::New(args) => ask(new::run(global, printer, args)),
-        Command::Run(args) if args.dev => ask(dev::run(printer, *args)),
-        Command::Run(args) => ask(submit::run(global, printer, *args)),
-        Command::Rerun(args) => ask(rerun::run(&client()?, printer, *args)),
-        Command::Runs(verb) => ask(runs::run(&client()?, printer, verb)),
-        Command::Ps(args) => ask(list(&client()?, printer, args)),
-        Command::Logs(args) => ask(logs::run(&client()?, printer, args)),
-        Command::Stop(args) => ask(cancel::run(&client()?, printer, args)),
-        Command::Exec(args) => ask(exec::exec(&client()?, printer, args)),
-        Command::PortForward(args) => ask(exec::port_forward(&client()?, printer, args)),
+        Command::Start(args) => run(start::run(global, printer, args)),
+        Command::Templates(verb) => run(templates::run(global, printer, verb)),
+        Command::New(args) => run(new::run(global, printer, args)),
+        Command::Run(args) if args.dev => run(dev::run(printer, *args)),
+        Command::Run(args) => run(submit::run(global, printer, *args)),
+        Command::Rerun(args) => run(rerun::run(&client()?, printer, *args)),
+        Command::Runs(verb) => run(runs::run(&client()?, printer, verb)),
+        Command::Ps(args) => run(list(&client()?, printer, args)),
+        Command::Logs(args) => run(logs::run(&client()?, printer, args)),
+        Command::Stop(args) => run(cancel::run(&client()?, printer, args)),
+        Command::Exec(args) => run(exec::exec(&client()?, printer, args)),
+        Command::PortForward(args) => run(exec::port_forward(&client()?, printer, args)),
         Command::Pipelines(pipelines::Pipelines::Run(mut args)) if args.dev => {
             args.pipeline.is_required = true;
-            ask(dev::run(printer, *args))
+            run(dev::run(printer, *args))
         }
-        Command::Pipelines(verb) => ask(pipelines::run(global, printer, verb)),
-        Command::Schedule(args) => ask(schedule::run(global, printer, *args)),
-        Command::Models(verb) => ask(models::run(global, printer, verb)),
-        Command::Deploy(args) => ask(deploy::run(&client()?, printer, args)),
-        Command::Deployments(verb) => ask(deployments::run(&client()?, printer, verb)),
-        Command::Predict(args) => ask(predict::predict(global, printer, args)),
-        Command::Label(args) => ask(predict::label(global, printer, args)),
-        Command::Alerts => ask(alerts::list(&client()?, printer)),
-        Command::Approvals(verb) => ask(approvals::run(&client()?, printer, verb)),
-        Command::Artifacts(verb) => ask(artifacts::run(&client()?, printer, verb)),
-        Command::Cost(args) => ask(cost::report(&client()?, printer, args)),
-        Command::Adoption(args) => ask(adoption::run(&client()?, printer, args)),
-        Command::People(verb) => ask(people::run(&client()?, printer, verb)),
-        Command::Sync(args) => ask(sync::run(global, printer, args)),
-        Command::Help(args) => ask(help::run(global, printer, args, definition())),
-        Command::Calendar(verb) => ask(calendar::run(&client()?, printer, verb)),
-        Command::Friction(args) => ask(friction::run(&client()?, printer, args)),
+        Command::Pipelines(verb) => run(pipelines::run(global, printer, verb)),
+        Command::Schedule(args) => run(schedule::run(global, printer, *args)),
+        Command::Models(verb) => run(models::run(global, printer, verb)),
+        Command::Deploy(args) => run(deploy::run(&client()?, printer, args)),
+        Command::Deployments(verb) => run(deployments::run(&client()?, printer, verb)),
+        Command::Predict(args) => run(predict::predict(global, printer, args)),
+        Command::Label(args) => run(predict::label(global, printer, args)),
+        Command::Alerts => run(alerts::list(&client()?, printer)),
+        Command::Approvals(verb) => run(approvals::run(&client()?, printer, verb)),
+        Command::Artifacts(verb) => run(artifacts::run(&client()?, printer, verb)),
+        Command::Cost(args) => run(cost::report(&client()?, printer, args)),
+        Command::Adoption(args) => run(adoption::run(&client()?, printer, args)),
+        Command::People(verb) => run(people::run(&client()?, printer, verb)),
+        Command::Sync(args) => run(sync::run(global, printer, args)),
+        Command::Help(args) => run(help::run(global, printer, args, definition())),
+        Command::Calendar(verb) => run(calendar::run(&client()?, printer, verb)),
+        Command::Friction(args) => run(friction::run(&client()?, printer, args)),
 
         Command::Up(args) => serve(up::run(printer, args)),
         Command::Service(Service::Coordinator(args)) => {
@@ -69,36 +69,36 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Service(Service::Agent(Agent {
             verb: Some(verb), ..
         })) => match verb {
-            AgentVerb::Install(args) => ask(install::run(global, printer, *args)),
-            AgentVerb::Doctor(args) => ask(doctor::run(global, printer, args)),
+            AgentCommand::Install(args) => run(install::run(global, printer, *args)),
+            AgentCommand::Doctor(args) => run(doctor::run(global, printer, args)),
         },
         Command::Service(Service::Agent(args)) => serve(agent::run(global, printer, args)),
         Command::Service(Service::Gateway(args)) => serve(gateway::run(global, printer, args)),
         Command::Launcher(args) => launcher::run(&args),
         Command::CheckSettings(args) => settings::run(&args),
 
-        Command::Cluster(verb) => ask(cluster::run(global, printer, verb)),
-        Command::Nodes(verb) => ask(nodes::run(&client()?, printer, verb)),
-        Command::Pools(verb) => ask(pools::run(&client()?, printer, verb)),
-        Command::Tenants(verb) => ask(tenants::run(&client()?, printer, verb)),
-        Command::Quotas(verb) => ask(quotas::run(&client()?, printer, verb)),
-        Command::Budgets(verb) => ask(budgets::run(&client()?, printer, verb)),
-        Command::Notifications(verb) => ask(notifications::run(&client()?, printer, verb)),
-        Command::Secrets(verb) => ask(secrets::run(&client()?, printer, verb)),
-        Command::Policy(verb) => ask(policy::run(&client()?, printer, verb)),
+        Command::Cluster(verb) => run(cluster::run(global, printer, verb)),
+        Command::Nodes(verb) => run(nodes::run(&client()?, printer, verb)),
+        Command::Pools(verb) => run(pools::run(&client()?, printer, verb)),
+        Command::Tenants(verb) => run(tenants::run(&client()?, printer, verb)),
+        Command::Quotas(verb) => run(quotas::run(&client()?, printer, verb)),
+        Command::Budgets(verb) => run(budgets::run(&client()?, printer, verb)),
+        Command::Notifications(verb) => run(notifications::run(&client()?, printer, verb)),
+        Command::Secrets(verb) => run(secrets::run(&client()?, printer, verb)),
+        Command::Policy(verb) => run(policy::run(&client()?, printer, verb)),
 
-        Command::Audit(verb) => ask(audit::run(&client()?, printer, verb)),
-        Command::Decisions(verb) => ask(decisions::run(&client()?, printer, verb)),
-        Command::Simulate(args) => ask(simulate::run(global, printer, args)),
+        Command::Audit(verb) => run(audit::run(&client()?, printer, verb)),
+        Command::Decisions(verb) => run(decisions::run(&client()?, printer, verb)),
+        Command::Simulate(args) => run(simulate::run(global, printer, args)),
 
-        Command::Import(verb) => ask(import::run(&client()?, printer, verb)),
-        Command::Open(args) => ask(open::run(&client()?, printer, args)),
-        Command::Whoami => ask(login::whoami(&client()?, printer)),
-        Command::Login(args) => ask(login::login(global, printer, args)),
-        Command::Invite(args) => ask(invitation::create(&client()?, printer, args)),
-        Command::Logout => ask(login::logout(printer)),
-        Command::Tokens(verb) => ask(tokens::run(&client()?, printer, verb)),
-        Command::SignOn(verb) => ask(sso::run(&client()?, printer, verb)),
+        Command::Import(verb) => run(import::run(&client()?, printer, verb)),
+        Command::Open(args) => run(open::run(&client()?, printer, args)),
+        Command::Whoami => run(login::whoami(&client()?, printer)),
+        Command::Login(args) => run(login::login(global, printer, args)),
+        Command::Invite(args) => run(invitation::create(&client()?, printer, args)),
+        Command::Logout => run(login::logout(printer)),
+        Command::Tokens(verb) => run(tokens::run(&client()?, printer, verb)),
+        Command::SignOn(verb) => run(sso::run(&client()?, printer, verb)),
 
         Command::Completion(args) => completion::run(printer, &args),
         Command::Reference { http } => completion::print_reference(printer, http),
@@ -106,45 +106,45 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
 }
 
 /// Runs a command of a client: one conversation needs one thread.
-fn ask(doing: impl Future<Output = Outcome>) -> Outcome {
-    finish(tokio::runtime::Builder::new_current_thread(), pin!(doing))
+fn run(future: impl Future<Output = Outcome>) -> Outcome {
+    block_on(tokio::runtime::Builder::new_current_thread(), pin!(future))
 }
 
 /// Runs a server, which wants every core.
-fn serve(doing: impl Future<Output = Outcome>) -> Outcome {
-    open_more_files();
-    finish(tokio::runtime::Builder::new_multi_thread(), pin!(doing))
+fn serve(future: impl Future<Output = Outcome>) -> Outcome {
+    raise_open_file_limit();
+    block_on(tokio::runtime::Builder::new_multi_thread(), pin!(future))
 }
 
 /// A stack overflow aborts the process. Tests run the request handlers on 2 MiB, so this leaves a wide margin.
 const STACK_BYTES: usize = 8 << 20;
 
 /// How long blocking threads may go on once the command has ended.
-const LEFT_BEHIND_AFTER: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Raises the limit on open files: each connection is one, and the usual limit is too low for a hundred callers.
-fn open_more_files() {
+fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
-    let most = Rlimit {
+    let raised = Rlimit {
         current: limit.maximum,
         ..limit
     };
     // Where that is refused it serves as many as it may.
-    let _ = setrlimit(Resource::Nofile, most);
+    let _ = setrlimit(Resource::Nofile, raised);
 }
 
 /// Runs a future to its end. It comes by a pointer because the runtime's loop would else be compiled for each command.
-fn finish(
+fn block_on(
     mut runtime: tokio::runtime::Builder,
-    doing: Pin<&mut dyn Future<Output = Outcome>>,
+    future: Pin<&mut dyn Future<Output = Outcome>>,
 ) -> Outcome {
     let runtime = runtime
         .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()
         .map_err(|error| Failure::error(format!("cannot start: {error}")))?;
-    let outcome = runtime.block_on(doing);
+    let outcome = runtime.block_on(future);
     // A thread that waits for a driver which hangs would never end.
-    runtime.shutdown_timeout(LEFT_BEHIND_AFTER);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     outcome
 }

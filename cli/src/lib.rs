@@ -27,7 +27,8 @@ pub fn main(version: &'static str) -> ExitCode {
             return ExitCode::from(failure.exit);
         }
     };
-    let note = |cause| friction::note(friction::command_name(&Cli::command(), &arguments), cause);
+    let record =
+        |cause| friction::record(friction::command_name(&Cli::command(), &arguments), cause);
     let mut definition = args::definition().version(version);
     if arguments.iter().any(|argument| argument == "--help") {
         definition = overview::with_flag_aliases(definition);
@@ -39,7 +40,7 @@ pub fn main(version: &'static str) -> ExitCode {
         });
     let cli = parsed.unwrap_or_else(|error| {
         if let Some(cause) = friction::cause_of_usage(error.kind()) {
-            note(cause);
+            record(cause);
         }
         // Clap shows the help only if no option is set, and counts PLATFORM_URL and PLATFORM_TOKEN as options.
         if error.kind() == clap::error::ErrorKind::MissingSubcommand {
@@ -54,19 +55,19 @@ pub fn main(version: &'static str) -> ExitCode {
     let global = &cli.global;
     let printer = Printer::new(global.json, global.quiet, global.color);
     // The end of a service is no friction of a user.
-    let counts = !matches!(
+    let records_friction = !matches!(
         cli.command,
         Command::Up(_) | Command::Service(_) | Command::Launcher(_) | Command::CheckSettings(_)
     );
     let code =
         dispatch::dispatch(&printer, cli.global.clone(), cli.command).unwrap_or_else(|failure| {
             printer.failure(&failure);
-            if counts {
-                note(friction::cause_of(&failure));
+            if records_friction {
+                record(friction::cause_of(&failure));
             }
             failure.exit
         });
-    if counts {
+    if records_friction {
         friction::send();
     }
     ExitCode::from(code)

@@ -6,11 +6,11 @@ use std::process::{Command, Output};
 use std::sync::mpsc;
 
 /// One request as the server saw it.
-struct Seen {
+struct RecordedRequest {
     head: String,
 }
 
-impl Seen {
+impl RecordedRequest {
     fn header(&self, name: &str) -> Option<&str> {
         self.head.lines().find_map(|line| {
             let (key, value) = line.split_once(':')?;
@@ -20,15 +20,17 @@ impl Seen {
 }
 
 /// Answers each connection with the next of `answers`; `None` cuts the connection after the request.
-fn server(answers: Vec<Option<(u16, &'static str)>>) -> (String, mpsc::Receiver<Seen>) {
+fn server(
+    responses: Vec<Option<(u16, &'static str)>>,
+) -> (String, mpsc::Receiver<RecordedRequest>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let (sender, seen) = mpsc::channel();
+    let (sender, received) = mpsc::channel();
     std::thread::spawn(move || {
-        for answer in answers {
+        for response in responses {
             let (stream, _) = listener.accept().unwrap();
             sender.send(read(&stream)).unwrap();
-            if let Some((status, body)) = answer {
+            if let Some((status, body)) = response {
                 let length = body.len();
                 let head = format!(
                     "HTTP/1.1 {status} X\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n"
@@ -39,21 +41,21 @@ fn server(answers: Vec<Option<(u16, &'static str)>>) -> (String, mpsc::Receiver<
             }
         }
     });
-    (url, seen)
+    (url, received)
 }
 
-fn read(stream: &TcpStream) -> Seen {
+fn read(stream: &TcpStream) -> RecordedRequest {
     let mut reader = BufReader::new(stream);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         reader.read_line(&mut head).unwrap();
     }
-    let seen = Seen { head };
-    let length = seen
+    let received = RecordedRequest { head };
+    let length = received
         .header("content-length")
         .map_or(0, |length| length.parse().unwrap());
     reader.read_exact(&mut vec![0; length]).unwrap();
-    seen
+    received
 }
 
 fn platform(home: &std::path::Path, url: &str, arguments: &[&str]) -> Output {
@@ -77,12 +79,12 @@ fn stderr(output: &Output) -> String {
 const TENANT: &str = r#"{"name":"nlp","created_us":1,"live_runs":0,"quotas":[]}"#;
 
 #[test]
-fn a_change_keeps_its_key_over_a_cut_connection_and_is_asked_again() {
+fn retries_dropped_connection_with_same_idempotency_key() {
     let home = tempfile::tempdir().unwrap();
-    let (url, seen) = server(vec![None, Some((200, TENANT))]);
+    let (url, received) = server(vec![None, Some((200, TENANT))]);
     let output = platform(home.path(), &url, &["tenants", "create", "nlp", "--json"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
-    let (first, second) = (seen.recv().unwrap(), seen.recv().unwrap());
+    let (first, second) = (received.recv().unwrap(), received.recv().unwrap());
     assert!(
         first.head.starts_with("POST /v1/tenants "),
         "{}",
@@ -95,11 +97,11 @@ fn a_change_keeps_its_key_over_a_cut_connection_and_is_asked_again() {
 }
 
 #[test]
-fn an_unavailable_server_is_asked_again_and_a_refusal_is_not() {
+fn retries_unavailable_but_not_rejection() {
     let home = tempfile::tempdir().unwrap();
     let busy = r#"{"code":"unavailable","message":"no leader yet"}"#;
-    let refused = r#"{"code":"refused","message":"required cost tag missing: team","allowed":"nlp","hint":"add --tag team=nlp"}"#;
-    let (url, seen) = server(vec![Some((503, busy)), Some((422, refused))]);
+    let rejection = r#"{"code":"refused","message":"required cost tag missing: team","allowed":"nlp","hint":"add --tag team=nlp"}"#;
+    let (url, received) = server(vec![Some((503, busy)), Some((422, rejection))]);
     let output = platform(home.path(), &url, &["tenants", "create", "nlp"]);
     assert_eq!(output.status.code(), Some(5));
     insta::assert_snapshot!(stderr(&output), @r"
@@ -107,15 +109,15 @@ fn an_unavailable_server_is_asked_again_and_a_refusal_is_not() {
       allowed: nlp
       hint: add --tag team=nlp
     ");
-    assert_eq!(seen.try_iter().count(), 2);
+    assert_eq!(received.try_iter().count(), 2);
 }
 
 #[test]
-fn a_flag_that_is_missing_is_found_behind_the_script_unless_it_was_put_there_on_purpose() {
+fn hints_at_flag_after_script_unless_double_dash_is_used() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("train.py"), "").unwrap();
-    let refused = r#"{"code":"refused","message":"required cost tag missing: team","hint":"add --tag team=VALUE"}"#;
-    let typed = ["train.py", "--tag", "team=growth"];
+    let rejection = r#"{"code":"refused","message":"required cost tag missing: team","hint":"add --tag team=VALUE"}"#;
+    let arguments = ["train.py", "--tag", "team=growth"];
     for (before, hint) in [
         (
             &["run"][..],
@@ -123,29 +125,29 @@ fn a_flag_that_is_missing_is_found_behind_the_script_unless_it_was_put_there_on_
         ),
         (&["run", "--"][..], "hint: add --tag team=VALUE\n"),
     ] {
-        let (url, _seen) = server(vec![Some((404, "")), Some((422, refused))]);
-        let output = platform(home.path(), &url, &[before, &typed].concat());
+        let (url, _received) = server(vec![Some((404, "")), Some((422, rejection))]);
+        let output = platform(home.path(), &url, &[before, &arguments].concat());
         assert_eq!(output.status.code(), Some(5));
         assert!(stderr(&output).ends_with(hint), "{}", stderr(&output));
     }
 }
 
 #[test]
-fn a_dry_run_of_a_policy_is_refused_as_the_policy_would_be() {
+fn policy_dry_run_reports_server_validation_error() {
     let home = tempfile::tempdir().unwrap();
     let policy = r#"{"version":1,"required_tags":{},"tag_mode":"off","gpu_memory_caps_mib":{},"gpu_hour_price_micro":{},"default_gpu_hour_price_micro":0,"currency":"EUR","idle_below_percent":5,"longest_justification_ms":1}"#;
-    let refused = r#"{"code":"invalid","message":"\"too-hott\" names no fault"}"#;
-    let (url, seen) = server(vec![Some((200, policy)), Some((400, refused))]);
+    let rejection = r#"{"code":"invalid","message":"\"too-hott\" names no fault"}"#;
+    let (url, received) = server(vec![Some((200, policy)), Some((400, rejection))]);
     let set = ["policy", "set", "--on-fault", "too-hott=avoid", "--dry-run"];
     let output = platform(home.path(), &url, &set);
     assert_eq!(output.status.code(), Some(2), "{}", stderr(&output));
     assert!(output.stdout.is_empty());
-    let asked = seen.try_iter().last().unwrap().head;
-    assert!(asked.starts_with("POST /v1/policy/test "), "{asked}");
+    let request = received.try_iter().last().unwrap().head;
+    assert!(request.starts_with("POST /v1/policy/test "), "{request}");
 }
 
 #[test]
-fn each_kind_of_refusal_has_its_exit_code() {
+fn maps_error_codes_to_exit_codes() {
     let home = tempfile::tempdir().unwrap();
     let bodies = [
         (
@@ -159,7 +161,7 @@ fn each_kind_of_refusal_has_its_exit_code() {
         (500, "not even JSON", 1),
     ];
     for (status, body, exit) in bodies {
-        let (url, _seen) = server(vec![Some((status, body))]);
+        let (url, _received) = server(vec![Some((status, body))]);
         let output = platform(home.path(), &url, &["runs", "explain", "9"]);
         assert_eq!(
             output.status.code(),
@@ -171,9 +173,9 @@ fn each_kind_of_refusal_has_its_exit_code() {
 }
 
 #[test]
-fn with_json_an_error_is_one_json_object() {
+fn json_flag_prints_error_as_json_object() {
     let home = tempfile::tempdir().unwrap();
-    let (url, _seen) = server(vec![Some((
+    let (url, _received) = server(vec![Some((
         404,
         r#"{"code":"not-found","message":"no run run-9"}"#,
     ))]);
@@ -184,7 +186,7 @@ fn with_json_an_error_is_one_json_object() {
 }
 
 #[test]
-fn an_unreachable_server_is_reported_with_its_own_exit_code() {
+fn unreachable_server_has_distinct_exit_code() {
     let home = tempfile::tempdir().unwrap();
     let port = TcpListener::bind("127.0.0.1:0")
         .unwrap()
@@ -200,10 +202,10 @@ fn an_unreachable_server_is_reported_with_its_own_exit_code() {
 }
 
 #[test]
-fn what_is_wrong_with_the_command_line_needs_no_server() {
+fn reports_usage_errors_without_server() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("train.py"), "").unwrap();
-    let wrong: [&[&str]; 7] = [
+    let invalid: [&[&str]; 7] = [
         &["run", "trian.py"],
         &["run", "train.py", "--dry-run"],
         &["run", "--gpu", "1", "train.py"],
@@ -212,7 +214,7 @@ fn what_is_wrong_with_the_command_line_needs_no_server() {
         &["up", "--listen", "0.0.0.0:1"],
         &["runs", "show", "../x"],
     ];
-    for arguments in wrong {
+    for arguments in invalid {
         let output = platform(home.path(), "http://127.0.0.1:1", arguments);
         assert_eq!(
             output.status.code(),
@@ -224,7 +226,7 @@ fn what_is_wrong_with_the_command_line_needs_no_server() {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn port_in_use_error_includes_address() {
     let home = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let listen = taken.local_addr().unwrap().to_string();
@@ -234,17 +236,17 @@ fn a_port_in_use_is_named() {
         &["up", "--listen", &listen],
     );
     assert_eq!(output.status.code(), Some(1));
-    let said = stderr(&output);
+    let message = stderr(&output);
     assert!(
-        said.contains(&listen) && said.contains("--listen"),
-        "{said}"
+        message.contains(&listen) && message.contains("--listen"),
+        "{message}"
     );
 }
 
 #[test]
-fn the_token_is_kept_only_when_it_works() {
+fn login_stores_only_valid_token() {
     let home = tempfile::tempdir().unwrap();
-    let (url, _seen) = server(vec![Some((
+    let (url, _received) = server(vec![Some((
         401,
         r#"{"code":"unauthenticated","message":"unknown token"}"#,
     ))]);
@@ -254,7 +256,7 @@ fn the_token_is_kept_only_when_it_works() {
     );
     assert!(!home.path().join("client.json").exists());
     let whoami = r#"{"user":"ada","tenant":"nlp","role":"member","token":"t","server_version":"1","simulated":false,"currency":"EUR"}"#;
-    let (url, _seen) = server(vec![Some((200, whoami))]);
+    let (url, _received) = server(vec![Some((200, whoami))]);
     assert_eq!(
         platform(home.path(), &url, &["login"]).status.code(),
         Some(0)

@@ -4,9 +4,9 @@
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::state::{Event, State};
 use coordinator_driver::storage::{
-    Beginning, RealDisk, Store, StoreError, load_snapshot, save_first_snapshot,
+    RealDisk, StartMode, Store, StoreError, load_snapshot, save_first_snapshot,
 };
-use coordinator_replica::{Restored, decode_entry};
+use coordinator_replica::{RestoredState, decode_entry};
 use coordinator_services::credentials::member::{Member, MemberError, check_unused};
 use raft::eraftpb::{EntryType, SnapshotMetadata};
 use serde::Serialize;
@@ -47,7 +47,7 @@ pub enum BackupError {
     Member(#[from] MemberError),
     /// There is no majority to go on without.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// Its folder.
     #[error("{}: {source}", path.display())]
     File {
@@ -73,15 +73,15 @@ pub struct Survivor {
 
 /// What a stopped coordinator holds: its state with the whole log applied, also what it does not know
 /// to be agreed on, for nobody is left who would know.
-fn survivor(data_folder: &Path) -> Result<(Survivor, SnapshotMetadata, State), BackupError> {
+fn load_survivor(data_folder: &Path) -> Result<(Survivor, SnapshotMetadata, State), BackupError> {
     let member = Member::load(data_folder)?.ok_or_else(|| {
-        BackupError::Refused(format!("{} belongs to no cluster", data_folder.display()))
+        BackupError::Rejected(format!("{} belongs to no cluster", data_folder.display()))
     })?;
-    let id = member.card.id;
+    let id = member.info.id;
     let folder = data_folder.join("raft");
-    let (store, restored) = Store::open(&folder, id, Beginning::Joining, Arc::new(RealDisk))?;
+    let (store, restored) = Store::open(&folder, id, StartMode::Join, Arc::new(RealDisk))?;
     drop(store);
-    let Restored {
+    let RestoredState {
         mut snapshot,
         mut state,
         entries,
@@ -112,8 +112,8 @@ fn survivor(data_folder: &Path) -> Result<(Survivor, SnapshotMetadata, State), B
 /// # Errors
 ///
 /// The folder belongs to no cluster, or cannot be read.
-pub fn would_recover(data_folder: &Path) -> Result<Survivor, BackupError> {
-    Ok(survivor(data_folder)?.0)
+pub fn preview_recovery(data_folder: &Path) -> Result<Survivor, BackupError> {
+    Ok(load_survivor(data_folder)?.0)
 }
 
 /// Lets a stopped coordinator go on alone, with what its own log holds. The log of before stays beside
@@ -123,7 +123,7 @@ pub fn would_recover(data_folder: &Path) -> Result<Survivor, BackupError> {
 ///
 /// The folder belongs to no cluster, or cannot be written.
 pub fn recover(data_folder: &Path, reason: &str) -> Result<Survivor, BackupError> {
-    let (survivor, mut metadata, mut state) = survivor(data_folder)?;
+    let (survivor, mut metadata, mut state) = load_survivor(data_folder)?;
     metadata.index += 1;
     let entry = Entry {
         stamp_us: state.time_us(),
@@ -134,15 +134,17 @@ pub fn recover(data_folder: &Path, reason: &str) -> Result<Survivor, BackupError
             reason: reason.to_owned(),
         }),
     };
-    if let Some(Event::Rejected { refusal }) = state.apply(metadata.index, &entry).first() {
-        return Err(BackupError::Refused(refusal.message.clone()));
+    if let Some(Event::Rejected { refusal: rejection }) =
+        state.apply(metadata.index, &entry).first()
+    {
+        return Err(BackupError::Rejected(rejection.message.clone()));
     }
-    state.begin_anew(coordinator_driver::now_us());
-    let (folder, anew) = (data_folder.join("raft"), data_folder.join("raft.recovered"));
-    let before = data_folder.join(format!("raft.before-{}", metadata.index));
-    save_first_snapshot(&anew, survivor.id, &metadata, &state)?;
-    std::fs::rename(&folder, &before)
-        .and_then(|()| std::fs::rename(&anew, &folder))
+    state.reset_after_restore(coordinator_driver::now_us());
+    let (folder, recovered) = (data_folder.join("raft"), data_folder.join("raft.recovered"));
+    let archived = data_folder.join(format!("raft.before-{}", metadata.index));
+    save_first_snapshot(&recovered, survivor.id, &metadata, &state)?;
+    std::fs::rename(&folder, &archived)
+        .and_then(|()| std::fs::rename(&recovered, &folder))
         .map_err(|source| BackupError::File {
             path: folder,
             source,
@@ -183,16 +185,16 @@ pub fn restore(
 ) -> Result<Summary, BackupError> {
     let summary = inspect(file)?;
     match address {
-        Some(address) => drop(Member::found(data_folder, address)?),
+        Some(address) => drop(Member::bootstrap(data_folder, address)?),
         None => check_unused(data_folder)?,
     }
     let (metadata, mut state) = load_snapshot(file)?;
     // Whoever belonged to the old cluster is certified by another authority.
     state.leave_cluster();
-    state.begin_anew(coordinator_driver::now_us());
+    state.reset_after_restore(coordinator_driver::now_us());
     let folder = data_folder.join("raft");
     save_first_snapshot(&folder, 1, &metadata, &state)?;
     // Opened once, so that what is wrong is said now and not at the first start.
-    Store::open(&folder, 1, Beginning::Alone, Arc::new(RealDisk))?;
+    Store::open(&folder, 1, StartMode::Bootstrap, Arc::new(RealDisk))?;
     Ok(summary)
 }

@@ -33,4 +33,5 @@ pub const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 
 /// Leases that may be granted: with less a busy node loses its runs to a hiccup, and with more a dead one
 /// keeps them for longer than anybody waits.
-pub const LEASES: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(3600);
+pub const LEASE_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(2)..=Duration::from_secs(3600);

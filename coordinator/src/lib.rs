@@ -10,29 +10,31 @@ pub mod leader;
 mod local_tokens;
 mod model_versions;
 
-pub use config::{CoordinatorConfig, DEFAULT_LEASE, LEASES};
+pub use config::{CoordinatorConfig, DEFAULT_LEASE, LEASE_RANGE};
 pub use error::CoordinatorError;
 
-use coordinator_api::server::forwarding::PassingOn;
-use coordinator_api::server::{App, Codes, Logins, Parts, Refusals, listener};
-use coordinator_api::{found, post_weekly, router};
-use coordinator_driver::peers::{PeerMessages, Peers};
+use coordinator_api::server::forwarding::Forwarder;
+use coordinator_api::server::{
+    App, AppState, LoginLimiter, RecentRejections, SessionCodes, listener,
+};
+use coordinator_api::{bootstrap, post_weekly, router};
+use coordinator_driver::peers::{PeerServer, Peers};
 use coordinator_driver::{DriverConfig, DriverHandle, DriverThread};
 use coordinator_replica::ReplicaConfig;
-use coordinator_services::agents::exec::Visits;
+use coordinator_services::agents::exec::ExecSessions;
 use coordinator_services::agents::sessions;
 use coordinator_services::blobs::{Blobs, Replication};
-use coordinator_services::credentials::encryption::{self, Seal};
+use coordinator_services::credentials::encryption::{self, SecretCipher};
 use coordinator_services::credentials::member::{self, Member};
 use coordinator_services::credentials::run_tokens::RunTokens;
-use coordinator_services::credentials::sso::SignOnClient;
+use coordinator_services::credentials::sso::SsoClient;
 use coordinator_services::credentials::token_uses;
 use coordinator_services::private_files::{FileError, private_folder};
 use coordinator_services::traffic;
 use coordinator_tracking::{BlobStore, DiskReserve, Tracking};
 pub use coordinator_tracking::{Database, check_dump};
 use local_tokens::LocalTokens;
-use model_versions::numbering;
+use model_versions::version_allocator;
 pub use platform_transport::Certificate;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -43,7 +45,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 /// Open requests may take so long to finish when the process is asked to stop.
-const STOP_BOUND: Duration = Duration::from_millis(500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A coordinator that is serving.
 pub struct Coordinator {
@@ -57,7 +59,7 @@ pub struct Coordinator {
     pub gateway_token: Option<String>,
     driver: DriverHandle,
     thread: Option<DriverThread>,
-    loops: JoinSet<()>,
+    tasks: JoinSet<()>,
     server: JoinHandle<()>,
     shutdown: CancellationToken,
 }
@@ -90,27 +92,27 @@ pub async fn start(
     let folder = &config.data_folder;
     private_folder(folder)?;
     let raft_folder = folder.join("raft");
-    let seal = Seal::of(member.as_deref(), folder)?;
+    let cipher = SecretCipher::load(member.as_deref(), folder)?;
     let mut driver_config = DriverConfig::new(&raft_folder);
     let disk = Arc::clone(&driver_config.disk);
-    let log_floor_bytes = driver_config.free_floor_bytes;
+    let log_floor_bytes = driver_config.min_free_bytes;
     let reserve = |name: &str| {
         let path = folder.join(name);
         DiskReserve::new(&path, &raft_folder, log_floor_bytes)
             .map_err(|source| FileError { path, source })
     };
-    let (mut peers, mut to_leader) = (None, None);
+    let (mut peers, mut leader_connector) = (None, None);
     if let Some(member) = &member {
         let connector = member.connector().map_err(member_error)?;
-        to_leader = Some(connector.clone());
+        leader_connector = Some(connector.clone());
         let to_peers = Peers::new(
-            member.card.id,
+            member.info.id,
             connector,
             raft_folder.clone(),
-            member.card.coordinators.clone(),
+            member.info.coordinators.clone(),
         );
-        driver_config.replica = ReplicaConfig::new(member.card.id);
-        driver_config.beginning = member.beginning(folder).map_err(member_error)?;
+        driver_config.replica = ReplicaConfig::new(member.info.id);
+        driver_config.bootstrap = member.start_mode(folder).map_err(member_error)?;
         driver_config.send = to_peers.sender();
         peers = Some(to_peers);
     }
@@ -119,68 +121,68 @@ pub async fn start(
             .await
             .map_err(|error| CoordinatorError::Start(error.to_string()))??;
     if let Some(peers) = &peers {
-        peers.begin(driver.clone());
+        peers.attach(driver.clone());
     }
-    let own = Database::sqlite(&folder.join("tracking"));
-    let mut tracking = Tracking::open(config.database.as_ref().unwrap_or(&own)).await?;
+    let local_database = Database::sqlite(&folder.join("tracking"));
+    let mut tracking = Tracking::open(config.database.as_ref().unwrap_or(&local_database)).await?;
     if member.is_some() && config.database.is_none() {
         tracing::warn!(
             "the coordinators of this cluster share no database: each keeps the experiments and books of \
              the time in which it leads; start each with --database"
         );
-        tracking = tracking.keeping_a_part();
+        tracking = tracking.into_partial();
     }
     if config.database.is_none() {
         tracking = tracking.with_reserve(reserve("tracking")?);
     }
-    tracking = tracking.numbered_by(numbering(&driver));
+    tracking = tracking.with_version_allocator(version_allocator(&driver));
     let local_blobs = BlobStore::open(&folder.join("blobs")).await?;
     let local_blobs = local_blobs.with_reserve(reserve("blobs")?);
     let blobs = Blobs::new(local_blobs.clone(), peers);
-    let own_id = member.as_ref().map_or(1, |member| member.card.id);
+    let own_id = member.as_ref().map_or(1, |member| member.info.id);
     let replication = Arc::new(Replication::new(
         own_id,
         blobs.clone(),
         driver.clone(),
         tracking.clone(),
     ));
-    let tokens = LocalTokens::of(&driver, member.as_deref(), &config).await?;
-    let run_tokens = RunTokens::new(&encryption::material(member.as_deref(), folder)?);
-    let hub = sessions::Hub::new(run_tokens.clone());
+    let tokens = LocalTokens::load_or_create(&driver, member.as_deref(), &config).await?;
+    let run_tokens = RunTokens::new(&encryption::key_material(member.as_deref(), folder)?);
+    let agent_sessions = sessions::AgentSessions::new(run_tokens.clone());
     let traffic = traffic::Traffic::default();
-    let sign_on = Arc::new(SignOnClient::new(seal.clone()));
+    let sso = Arc::new(SsoClient::new(cipher.clone()));
     let token_uses = token_uses::TokenUses::default();
     let leader = Arc::new(leader::Leader {
         driver: driver.clone(),
-        hub: hub.clone(),
+        sessions: agent_sessions.clone(),
         tracking: tracking.clone(),
         traffic: traffic.clone(),
-        sign_on: Arc::clone(&sign_on),
+        sso: Arc::clone(&sso),
         token_uses: token_uses.clone(),
-        seal: seal.clone(),
+        cipher: cipher.clone(),
         lease: config.lease,
     });
-    let app = App::new(Parts {
+    let app = App::new(AppState {
         member: member.clone(),
         traffic,
-        refusals: Refusals::default(),
-        codes: Codes::default(),
-        logins: Logins::default(),
-        sign_on,
+        recent_rejections: RecentRejections::default(),
+        session_codes: SessionCodes::default(),
+        logins: LoginLimiter::default(),
+        sso,
         token_uses,
-        visits: Visits::default(),
-        seal,
+        exec_sessions: ExecSessions::default(),
+        cipher,
         run_tokens,
         driver: driver.clone(),
         tracking,
         blobs,
         replication: Arc::clone(&replication),
-        hub,
+        agent_sessions,
         lease: config.lease,
         metrics: config.metrics.clone(),
     });
-    let passing_on = to_leader.map(|connector| PassingOn::new(driver.clone(), connector));
-    let mut router = router(app.clone(), passing_on, coordinator_mlflow::routes());
+    let forwarder = leader_connector.map(|connector| Forwarder::new(driver.clone(), connector));
+    let mut router = router(app.clone(), forwarder, coordinator_mlflow::routes());
     let mut tls = None;
     let mut background = JoinSet::new();
     background.spawn(leader::run(leader, shutdown.clone()));
@@ -190,26 +192,27 @@ pub async fn start(
             .run_until_cancelled(Box::pin(replication.run()))
             .await;
     });
-    let posting = shutdown
+    let weekly_reports = shutdown
         .clone()
         .run_until_cancelled_owned(post_weekly(app.clone()));
-    background.spawn(async move { posting.await.unwrap_or_default() });
+    background.spawn(async move { weekly_reports.await.unwrap_or_default() });
     if let Some(member) = member {
-        let messages = PeerMessages::service(driver.clone(), local_blobs, raft_folder, disk);
+        let messages = PeerServer::service(driver.clone(), local_blobs, raft_folder, disk);
         router = router.route_service("/platform.peer.v1.PeerService/{*method}", messages);
         let acceptor = member
             .acceptor(config.certificate.as_ref())
             .map_err(member_error)?;
         tls = Some(acceptor);
         // Later it need not lead, nor know yet all that was agreed on.
-        if member.is_founder() && !member.has_begun(folder) {
-            found(&app, &member)
+        if member.is_bootstrap_member() && !member.has_started(folder) {
+            bootstrap(&app, &member)
                 .await
                 .map_err(|error| CoordinatorError::Start(error.body.message))?;
         }
-        member.note_begun(folder).map_err(member_error)?;
-        let (standing, stops) = (driver.clone(), shutdown.clone());
-        background.spawn(async move { member::keep(member, standing, stops).await });
+        member.mark_started(folder).map_err(member_error)?;
+        let (member_driver, member_shutdown) = (driver.clone(), shutdown.clone());
+        background
+            .spawn(async move { member::maintain(member, member_driver, member_shutdown).await });
     }
     let server = tokio::spawn(listener::serve(listener, tls, router, shutdown.clone()));
     tracing::info!(%address, "the coordinator serves");
@@ -220,7 +223,7 @@ pub async fn start(
         gateway_token: tokens.gateway,
         driver,
         thread: Some(thread),
-        loops: background,
+        tasks: background,
         server,
         shutdown,
     })
@@ -252,9 +255,9 @@ impl Coordinator {
     /// Serves until `shutdown`, then lets open requests finish within a bound and closes the log.
     pub async fn wait(mut self) -> Result<(), CoordinatorError> {
         self.shutdown.cancelled().await;
-        while self.loops.join_next().await.is_some() {}
+        while self.tasks.join_next().await.is_some() {}
         // Sessions and watches never end by themselves, so the bound is the rule, not the exception.
-        if tokio::time::timeout(STOP_BOUND, &mut self.server)
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut self.server)
             .await
             .is_err()
         {

@@ -23,16 +23,17 @@ pub(crate) struct LocalTokens {
 impl LocalTokens {
     /// A coordinator alone has both. Of a cluster the first has the administrator's, made when it
     /// begins: later it may not lead, and only reads it.
-    pub async fn of(
+    pub async fn load_or_create(
         driver: &DriverHandle,
         member: Option<&Member>,
         config: &CoordinatorConfig,
     ) -> Result<Self, CoordinatorError> {
         let folder = &config.data_folder;
         let path = folder.join("admin.token");
-        if member.is_some_and(|member| !member.is_founder() || member.has_begun(folder)) {
-            let kept = std::fs::read_to_string(&path).ok();
-            let admin = kept.map(|secret| secret.trim().to_owned());
+        if member.is_some_and(|member| !member.is_bootstrap_member() || member.has_started(folder))
+        {
+            let stored = std::fs::read_to_string(&path).ok();
+            let admin = stored.map(|secret| secret.trim().to_owned());
             return Ok(Self {
                 admin,
                 agent: None,
@@ -78,11 +79,11 @@ async fn ensure_local_token(
         Err(error) if error.kind() == ErrorKind::NotFound => write_secret(path)?,
         Err(error) => return Err(file_error(error).into()),
     };
-    let holds = |state: &State| {
+    let is_valid = |state: &State| {
         let token = state.tokens().get(&hash_secret(&secret));
-        token.map(|token| token.holds(now_us()))
+        token.map(|token| token.is_active(now_us()))
     };
-    match driver.read(holds) {
+    match driver.read(is_valid) {
         Some(true) => return Ok(secret),
         Some(false) => secret = write_secret(path)?,
         None => {}
@@ -108,7 +109,9 @@ async fn ensure_local_token(
         .await
         .map_err(|error| CoordinatorError::Start(error.to_string()))?;
     match applied.events.first() {
-        Some(Event::Rejected { refusal }) => Err(CoordinatorError::Start(refusal.message.clone())),
+        Some(Event::Rejected { refusal: rejection }) => {
+            Err(CoordinatorError::Start(rejection.message.clone()))
+        }
         _ => Ok(secret),
     }
 }

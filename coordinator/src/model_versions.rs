@@ -3,17 +3,17 @@
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
 use coordinator_driver::DriverHandle;
-use coordinator_tracking::{Numbering, Registration, TrackingError};
+use coordinator_tracking::{Registration, TrackingError, VersionAllocator};
 use platform_spec::{ModelName, RESULTS_LEVEL, TenantName, UserName, user_actor};
 use std::sync::Arc;
 
 /// By this coordinator's log.
-pub fn numbering(driver: &DriverHandle) -> Numbering {
+pub fn version_allocator(driver: &DriverHandle) -> VersionAllocator {
     let driver = driver.clone();
-    Arc::new(move |registration| Box::pin(number(driver.clone(), registration)))
+    Arc::new(move |registration| Box::pin(assign_version(driver.clone(), registration)))
 }
 
-async fn number(
+async fn assign_version(
     driver: DriverHandle,
     registration: Registration,
 ) -> Result<Option<u64>, TrackingError> {
@@ -40,11 +40,11 @@ async fn number(
     let applied = applied.map_err(|error| TrackingError::Unavailable(error.to_string()))?;
     match applied.events.first() {
         Some(Event::ModelNumbered { version, .. }) => Ok(Some(*version)),
-        Some(Event::Rejected { refusal }) => {
-            let hint = refusal.hint.as_deref().unwrap_or_default();
+        Some(Event::Rejected { refusal: rejection }) => {
+            let hint = rejection.hint.as_deref().unwrap_or_default();
             Err(TrackingError::Invalid(format!(
                 "{}; {hint}",
-                refusal.message
+                rejection.message
             )))
         }
         _ => Ok(None),

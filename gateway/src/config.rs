@@ -15,7 +15,7 @@ pub struct GatewayConfig {
     /// Where the coordinator answers; several of a cluster are separated by commas.
     pub coordinator_url: String,
     /// Certificate of the cluster's authority, PEM, where the coordinator answers by TLS.
-    pub authority: Option<String>,
+    pub ca_pem: Option<String>,
     /// Token of role `gateway`.
     pub token: String,
     /// Where people reach it, when that is not the address that it listens on.
@@ -25,18 +25,18 @@ pub struct GatewayConfig {
     /// Requests that each tenant may send a second; absent: as many as it likes.
     pub requests_per_second: Option<NonZeroU32>,
     /// Largest body of a request.
-    pub largest_body_bytes: u64,
+    pub max_body_bytes: u64,
     /// Requests in progress at once; more are refused. By default as many as there can be connections, which only
     /// HTTP/2 can exceed.
-    pub most_requests: u32,
+    pub max_requests: u32,
     /// A connection is closed when its caller has neither sent a request nor read an answer for so long.
-    pub quiet_for: Duration,
+    pub idle_timeout: Duration,
     /// A replica that says nothing for so long has failed.
-    pub answer_within: Duration,
+    pub response_timeout: Duration,
     /// How long to serve on after the stop signal, for whoever chooses gateways by `GET /healthz` to notice.
     pub linger: Duration,
     /// How long requests that are under way then may take to end.
-    pub stop_within: Duration,
+    pub drain_timeout: Duration,
 }
 
 impl GatewayConfig {
@@ -45,17 +45,17 @@ impl GatewayConfig {
         Self {
             listen,
             coordinator_url,
-            authority: None,
+            ca_pem: None,
             token,
             public_url: None,
             certificate: None,
             requests_per_second: None,
-            largest_body_bytes: 64 << 20,
-            most_requests: most_connections(),
-            quiet_for: Duration::from_secs(60),
-            answer_within: Duration::from_secs(60),
+            max_body_bytes: 64 << 20,
+            max_requests: max_connections(),
+            idle_timeout: Duration::from_secs(60),
+            response_timeout: Duration::from_secs(60),
             linger: Duration::ZERO,
-            stop_within: Duration::from_secs(30),
+            drain_timeout: Duration::from_secs(30),
         }
     }
 }
@@ -73,20 +73,20 @@ pub fn check_address(address: SocketAddr, has_certificate: bool) -> Result<(), G
 }
 
 /// Files that are no connection of a caller or its replica.
-const OTHER_FILES: u64 = 128;
+const RESERVED_FDS: u64 = 128;
 
 /// Files of a runtime: for polling, for being woken, for signals.
-const FILES_OF_A_THREAD: u64 = 4;
+const FDS_PER_THREAD: u64 = 4;
 
 /// Each costs some 20 KiB.
-const MOST_CONNECTIONS: u64 = 20_000;
+const MAX_CONNECTIONS: u64 = 20_000;
 
 /// How many callers can be served at once: each may need a line to a replica, and without one the replica
 /// would be blamed.
-pub fn most_connections() -> u32 {
-    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    let files = files.current.unwrap_or(u64::MAX);
-    let others = OTHER_FILES + FILES_OF_A_THREAD * threads::count() as u64;
-    let most = (files.saturating_sub(others) / 2).clamp(1, MOST_CONNECTIONS);
-    u32::try_from(most).unwrap_or(u32::MAX)
+pub fn max_connections() -> u32 {
+    let fd_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    let fd_limit = fd_limit.current.unwrap_or(u64::MAX);
+    let reserved = RESERVED_FDS + FDS_PER_THREAD * threads::count() as u64;
+    let limit = (fd_limit.saturating_sub(reserved) / 2).clamp(1, MAX_CONNECTIONS);
+    u32::try_from(limit).unwrap_or(u32::MAX)
 }

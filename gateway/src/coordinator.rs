@@ -1,6 +1,6 @@
 //! What the gateway asks the coordinator: the table, who a token speaks for; and what it tells it.
 
-use crate::core::{Caller, Verdict};
+use crate::core::{Caller, Validation};
 use crate::{GatewayConfig, GatewayError};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
@@ -10,23 +10,23 @@ use platform_proto::http::{
     TrafficReport, Whoami,
 };
 use platform_transport::{HttpClient, connector};
-use platform_transport::{SERVER_NAME, plain_config};
+use platform_transport::{SERVER_NAME, anonymous_client_config};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// An unchanged table is answered after its wait; whoever says nothing for so much longer is dead.
-const ROUTES_WITHIN: Duration = Duration::from_millis(ROUTES_WAIT_MS + 10_000);
+const ROUTES_TIMEOUT: Duration = Duration::from_millis(ROUTES_WAIT_MS + 10_000);
 /// A caller waits for this answer, and a follower may have to find its leader first.
-const WHOAMI_WITHIN: Duration = Duration::from_secs(2);
-const REPLICA_END_WITHIN: Duration = Duration::from_millis(REPLICA_END_WAIT_MS + 1_000);
-const REPORT_WITHIN: Duration = Duration::from_secs(5);
+const WHOAMI_TIMEOUT: Duration = Duration::from_secs(2);
+const REPLICA_END_TIMEOUT: Duration = Duration::from_millis(REPLICA_END_WAIT_MS + 1_000);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A hundred thousand replicas.
-const LARGEST_ANSWER_BYTES: usize = 32 << 20;
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
 /// The way to whichever coordinator serves.
-pub struct Coordinator {
+pub struct CoordinatorClient {
     /// Of the cluster, where it is one.
-    pub authority: Option<String>,
+    pub ca_pem: Option<String>,
     http: Mutex<HttpClient>,
     base: String,
     bearer: HeaderValue,
@@ -36,32 +36,32 @@ pub struct Coordinator {
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// It said no.
-    #[error("it answered {status}: {words}")]
-    Refused {
+    #[error("it answered {status}: {message}")]
+    Rejected {
         /// What.
         status: StatusCode,
         /// Why.
-        words: String,
+        message: String,
     },
     /// Nobody answered, or not in a way that we know.
     #[error("{0}")]
-    Silent(String),
+    Unavailable(String),
 }
 
-impl Coordinator {
+impl CoordinatorClient {
     /// Nothing is sent yet.
     ///
     /// # Errors
     ///
     /// A URL, the authority or the token is malformed.
     pub fn new(config: &GatewayConfig) -> Result<Self, GatewayError> {
-        let invalid = |why: String| GatewayError::Coordinator {
+        let invalid = |reason: String| GatewayError::Coordinator {
             url: config.coordinator_url.clone(),
-            why,
+            reason,
         };
-        let trust = plain_config(config.authority.as_deref())
+        let tls = anonymous_client_config(config.ca_pem.as_deref())
             .map_err(|error| invalid(error.to_string()))?;
-        let mut connector = connector(trust);
+        let mut connector = connector(tls);
         let urls = config
             .coordinator_url
             .split(',')
@@ -71,7 +71,7 @@ impl Coordinator {
         let mut base = addresses[0].to_string().trim_end_matches('/').to_owned();
         if addresses.len() > 1 {
             base = format!("https://{SERVER_NAME}");
-            connector = connector.to_any_of(addresses);
+            connector = connector.with_addresses(addresses);
         }
         let mut bearer =
             HeaderValue::try_from(format!("Bearer {}", config.token)).map_err(|_| {
@@ -79,20 +79,20 @@ impl Coordinator {
             })?;
         bearer.set_sensitive(true);
         Ok(Self {
-            authority: config.authority.clone(),
+            ca_pem: config.ca_pem.clone(),
             http: Mutex::new(HttpClient::new(connector)),
             base,
             bearer,
         })
     }
 
-    async fn ask(
+    async fn send(
         &self,
         method: Method,
         path: &str,
         bearer: &HeaderValue,
         body: Vec<u8>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, CallError> {
         let request = Request::builder()
             .method(method)
@@ -100,47 +100,55 @@ impl Coordinator {
             .header(header::AUTHORIZATION, bearer)
             .header(header::CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body)))
-            .map_err(|error| CallError::Silent(error.to_string()))?;
+            .map_err(|error| CallError::Unavailable(error.to_string()))?;
         let http = self
             .http
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        let refused = match http.fetch(request, LARGEST_ANSWER_BYTES, within).await {
+        let failure = match http.fetch(request, MAX_RESPONSE_BYTES, timeout).await {
             Ok((status, body)) if status.is_success() => return Ok(body),
-            Ok((status, body)) => CallError::Refused {
+            Ok((status, body)) => CallError::Rejected {
                 status,
-                words: String::from_utf8_lossy(&body).chars().take(200).collect(),
+                message: String::from_utf8_lossy(&body).chars().take(200).collect(),
             },
-            Err(why) => CallError::Silent(why),
+            Err(reason) => CallError::Unavailable(reason),
         };
-        if !matches!(&refused, CallError::Refused { status, .. } if status.is_client_error()) {
+        if !matches!(&failure, CallError::Rejected { status, .. } if status.is_client_error()) {
             // One that is cut off from the others still answers, and can do nothing.
             let mut http = self.http.lock().unwrap_or_else(PoisonError::into_inner);
             http.fail_over();
         }
-        Err(refused)
+        Err(failure)
     }
 
     /// Who this `Authorization` speaks for.
-    pub async fn whoami(&self, bearer: &HeaderValue) -> Verdict {
-        let asked = self
-            .ask(Method::GET, "/v1/whoami", bearer, Vec::new(), WHOAMI_WITHIN)
+    pub async fn whoami(&self, bearer: &HeaderValue) -> Validation {
+        let response = self
+            .send(
+                Method::GET,
+                "/v1/whoami",
+                bearer,
+                Vec::new(),
+                WHOAMI_TIMEOUT,
+            )
             .await;
-        match asked {
+        match response {
             Ok(body) => match serde_json::from_slice::<Whoami>(&body) {
-                Ok(whoami) => Verdict::Good(Arc::new(Caller {
+                Ok(whoami) => Validation::Valid(Arc::new(Caller {
                     tenant: whoami.tenant,
                 })),
                 Err(error) => {
                     tracing::warn!(%error, "the coordinator says who calls in a way that is not understood");
-                    Verdict::Away
+                    Validation::Unavailable
                 }
             },
-            Err(CallError::Refused { status, .. }) if status.is_client_error() => Verdict::Refused,
+            Err(CallError::Rejected { status, .. }) if status.is_client_error() => {
+                Validation::Rejected
+            }
             Err(error) => {
                 tracing::debug!(%error, "nobody says who calls");
-                Verdict::Away
+                Validation::Unavailable
             }
         }
     }
@@ -149,9 +157,9 @@ impl Coordinator {
         let after = after.map(|index| format!("?after={index}"));
         let path = format!("/v1/routes{}", after.unwrap_or_default());
         let body = self
-            .ask(Method::GET, &path, &self.bearer, Vec::new(), ROUTES_WITHIN)
+            .send(Method::GET, &path, &self.bearer, Vec::new(), ROUTES_TIMEOUT)
             .await?;
-        serde_json::from_slice(&body).map_err(|error| CallError::Silent(error.to_string()))
+        serde_json::from_slice(&body).map_err(|error| CallError::Unavailable(error.to_string()))
     }
 
     /// A certificate for this key, to be shown to nodes.
@@ -159,17 +167,20 @@ impl Coordinator {
     /// # Errors
     ///
     /// Nobody answers, or the token does not let a gateway in.
-    pub async fn certify(&self, certificate_request: String) -> Result<String, CallError> {
-        let not_understood = |error: serde_json::Error| CallError::Silent(error.to_string());
+    pub async fn request_certificate(
+        &self,
+        certificate_request: String,
+    ) -> Result<String, CallError> {
+        let json_error = |error: serde_json::Error| CallError::Unavailable(error.to_string());
         let request = RenewalRequest {
             certificate_request,
         };
-        let body = serde_json::to_vec(&request).map_err(not_understood)?;
+        let body = serde_json::to_vec(&request).map_err(json_error)?;
         let path = "/v1/routes/certificate";
-        let answer = self.ask(Method::POST, path, &self.bearer, body, REPORT_WITHIN);
-        let answer: RenewalAnswer =
-            serde_json::from_slice(&answer.await?).map_err(not_understood)?;
-        Ok(answer.certificate)
+        let response = self.send(Method::POST, path, &self.bearer, body, REPORT_TIMEOUT);
+        let response: RenewalAnswer =
+            serde_json::from_slice(&response.await?).map_err(json_error)?;
+        Ok(response.certificate)
     }
 
     /// What became of a replica that broke off an answer.
@@ -179,25 +190,26 @@ impl Coordinator {
     /// Nobody can say.
     pub async fn replica_end(&self, replica: &str) -> Result<ReplicaEnd, CallError> {
         let path = format!("/v1/routes/replicas/{replica}");
-        let asked = self.ask(
+        let response = self.send(
             Method::GET,
             &path,
             &self.bearer,
             Vec::new(),
-            REPLICA_END_WITHIN,
+            REPLICA_END_TIMEOUT,
         );
-        serde_json::from_slice(&asked.await?).map_err(|error| CallError::Silent(error.to_string()))
+        serde_json::from_slice(&response.await?)
+            .map_err(|error| CallError::Unavailable(error.to_string()))
     }
 
     pub async fn report(&self, report: &TrafficReport) -> Result<(), CallError> {
-        let body =
-            serde_json::to_vec(report).map_err(|error| CallError::Silent(error.to_string()))?;
-        self.ask(
+        let body = serde_json::to_vec(report)
+            .map_err(|error| CallError::Unavailable(error.to_string()))?;
+        self.send(
             Method::POST,
             "/v1/traffic",
             &self.bearer,
             body,
-            REPORT_WITHIN,
+            REPORT_TIMEOUT,
         )
         .await?;
         Ok(())

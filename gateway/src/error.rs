@@ -22,12 +22,12 @@ pub enum GatewayError {
         source: std::io::Error,
     },
     /// It cannot be asked at all.
-    #[error("the coordinator at {url} cannot be asked: {why}")]
+    #[error("the coordinator at {url} cannot be asked: {reason}")]
     Coordinator {
         /// Given.
         url: String,
         /// Why.
-        why: String,
+        reason: String,
     },
     /// It does not belong to its key, or is none.
     #[error("the certificate cannot be shown: {0}")]

@@ -21,13 +21,13 @@ mod server;
 mod state;
 mod upstream;
 
-use crate::coordinator::Coordinator;
+use crate::coordinator::CoordinatorClient;
 pub use config::{GatewayConfig, check_address};
 use control::{certificate, routes, traffic};
 pub use error::GatewayError;
 pub use platform_transport::Certificate;
 use proxy::probes;
-use runtime::threads::Threads;
+use runtime::threads::WorkerPool;
 use server::{connection, listener};
 use state::Shared;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ use tokio_util::sync::CancellationToken;
 pub struct Gateway {
     /// Where it listens.
     pub address: SocketAddr,
-    serves: JoinHandle<()>,
+    server: JoinHandle<()>,
 }
 
 /// Starts a gateway; it takes connections when this returns, and requests wait until it knows what is served.
@@ -58,7 +58,7 @@ pub async fn start(
     let certificate = config.certificate.as_ref();
     let tls = certificate.map(platform_transport::public_server_config);
     let tls = tls.transpose()?.map(connection::acceptor);
-    let coordinator = Coordinator::new(&config)?;
+    let coordinator = CoordinatorClient::new(&config)?;
     let listen = |source| GatewayError::Listen { address, source };
     let listener = TcpListener::bind(address).await.map_err(listen)?;
     let address = listener.local_addr().map_err(listen)?;
@@ -68,30 +68,36 @@ pub async fn start(
     let url = url.unwrap_or_else(|| format!("{scheme}://{address}"));
     let name = format!("{name:016x}");
     let shared = Arc::new(Shared::new(config, coordinator, name, url));
-    let threads = Threads::start().map_err(GatewayError::Threads)?;
+    let threads = WorkerPool::start().map_err(GatewayError::Threads)?;
     // The loops outlive the door: the last report tells of the last request.
-    let ends = CancellationToken::new();
-    let loops = [
-        tokio::spawn(certificate::renew(Arc::clone(&shared), ends.clone())),
-        tokio::spawn(routes::follow(Arc::clone(&shared), ends.clone())),
-        tokio::spawn(traffic::report(Arc::clone(&shared), ends.clone())),
+    let stop_background = CancellationToken::new();
+    let background = [
+        tokio::spawn(certificate::renew(
+            Arc::clone(&shared),
+            stop_background.clone(),
+        )),
+        tokio::spawn(routes::watch(Arc::clone(&shared), stop_background.clone())),
+        tokio::spawn(traffic::report(
+            Arc::clone(&shared),
+            stop_background.clone(),
+        )),
         tokio::spawn(probes::run(Arc::clone(&shared), shutdown.clone())),
     ];
-    let serves = tokio::spawn(async move {
+    let server = tokio::spawn(async move {
         listener::serve(listener, tls, &threads, shared, shutdown).await;
-        ends.cancel();
+        stop_background.cancel();
         // The threads end last: a loop may use a connection to the coordinator that one of them has opened.
-        for part in loops {
-            let _ = part.await;
+        for task in background {
+            let _ = task.await;
         }
     });
     tracing::info!(%address, "the gateway serves");
-    Ok(Gateway { address, serves })
+    Ok(Gateway { address, server })
 }
 
 impl Gateway {
     /// Serves until `shutdown`, then lets requests that are under way end within their bound.
     pub async fn wait(self) {
-        let _ = self.serves.await;
+        let _ = self.server.await;
     }
 }

@@ -1,7 +1,7 @@
 //! What the gateway answers itself: the platform's one shape of errors, with the value, what is allowed and
 //! what to do.
 
-use crate::core::{Asked, Failure, NoWay};
+use crate::core::{Failure, RequestTarget, RouteError};
 use crate::metrics;
 use crate::upstream::request_body::BodyError;
 use bytes::Bytes;
@@ -11,14 +11,14 @@ use std::time::Duration;
 
 /// An answer that no replica gave.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct Rejection {
     status: StatusCode,
     // Apart: an answer's way is as wide as the widest that it may bring.
     body: Box<ErrorBody>,
     retry_after_s: Option<u64>,
 }
 
-impl Refusal {
+impl Rejection {
     fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         Self {
             status,
@@ -60,13 +60,13 @@ impl Refusal {
     }
 
     /// The coordinator cannot be asked who calls.
-    pub fn unknown_caller() -> Self {
+    pub fn auth_unavailable() -> Self {
         Self::unavailable("the coordinator cannot be asked whom this token speaks for")
             .hint("tokens that were used within the last minutes go on working; try again later")
     }
 
     /// The tenant sends more than it may.
-    pub fn too_many(tenant: &str, per_second: u32, wait: Duration) -> Self {
+    pub fn rate_limited(tenant: &str, per_second: u32, wait: Duration) -> Self {
         let message = format!("{tenant} sends more than {per_second} requests a second");
         Self {
             retry_after_s: Some(wait.as_secs() + 1),
@@ -77,25 +77,25 @@ impl Refusal {
     }
 
     /// The gateway has as many requests in progress as it can take.
-    pub fn full(most_requests: u32) -> Self {
+    pub fn overloaded(max_requests: u32) -> Self {
         Self::unavailable("this gateway has too many requests in progress")
-            .allowed(format!("{most_requests} requests at once"))
+            .allowed(format!("{max_requests} requests at once"))
             .hint("nothing was begun: try again in a moment")
     }
 
     /// The request has too many headers.
-    pub fn headers(count: usize, most: usize) -> Self {
+    pub fn too_many_headers(count: usize, limit: usize) -> Self {
         let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
         Self::new(
             status,
             "too-large",
             format!("the request has {count} headers"),
         )
-        .allowed(format!("{most} headers"))
+        .allowed(format!("{limit} headers"))
     }
 
     /// The body did not come whole.
-    pub fn body(error: &BodyError) -> Self {
+    pub fn invalid_body(error: &BodyError) -> Self {
         match error {
             BodyError::TooLarge(bytes) => Self::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
@@ -104,19 +104,21 @@ impl Refusal {
             )
             .allowed(format!("{bytes} bytes"))
             .hint("send fewer rows at once"),
-            BodyError::BrokeOff => Self::new(StatusCode::BAD_REQUEST, "invalid", error.to_string()),
+            BodyError::Incomplete => {
+                Self::new(StatusCode::BAD_REQUEST, "invalid", error.to_string())
+            }
         }
     }
 
     /// The path cannot be passed on.
-    pub fn path(path: &str) -> Self {
-        let message = format!("the path {:?} is malformed", shown(path));
+    pub fn invalid_path(path: &str) -> Self {
+        let message = format!("the path {:?} is malformed", truncate(path));
         Self::new(StatusCode::BAD_REQUEST, "invalid", message)
             .allowed("/NAME or /NAME/vN, and what follows")
     }
 
     /// The body took too long to come.
-    pub fn slow_body() -> Self {
+    pub fn body_timeout() -> Self {
         Self::new(
             StatusCode::REQUEST_TIMEOUT,
             "invalid",
@@ -125,46 +127,48 @@ impl Refusal {
     }
 
     /// Nobody can answer what is asked.
-    pub fn no_way(asked: &Asked<'_>, why: &NoWay) -> Self {
-        let model = shown(asked.model);
+    pub fn no_route(target: &RequestTarget<'_>, reason: &RouteError) -> Self {
+        let model = truncate(target.model);
         let versions = |versions: &[u64]| {
             let paths = versions
                 .iter()
                 .map(|version| format!("/{model}/v{version}"));
             paths.collect::<Vec<_>>().join(", ")
         };
-        match why {
-            NoWay::NoTable => Self::unavailable("this gateway has not heard yet what is served")
-                .hint("is the coordinator up? try again in a moment"),
-            NoWay::NoModel(served) if served.is_empty() => Self::new(
+        match reason {
+            RouteError::NoTable => {
+                Self::unavailable("this gateway has not heard yet what is served")
+                    .hint("is the coordinator up? try again in a moment")
+            }
+            RouteError::NoModel(served) if served.is_empty() => Self::new(
                 StatusCode::NOT_FOUND,
                 "not-found",
                 format!("no model {model:?} is served"),
             )
             .allowed("none: nothing is served")
             .hint("serve a registered model with: platform deploy NAME"),
-            NoWay::NoModel(served) => Self::new(
+            RouteError::NoModel(served) => Self::new(
                 StatusCode::NOT_FOUND,
                 "not-found",
                 format!("no model {model:?} is served"),
             )
             .allowed(format!("/{}", served.join(", /")))
             .hint("serve a registered model with: platform deploy NAME"),
-            NoWay::NoVersion(served) => {
-                let version = asked.version.unwrap_or_default();
+            RouteError::NoVersion(served) => {
+                let version = target.version.unwrap_or_default();
                 let message = format!("version {version} of {model} is not served");
                 Self::new(StatusCode::NOT_FOUND, "not-found", message)
                     .allowed(format!("/{model}, {}", versions(served)))
                     .hint("see its versions with: platform models show NAME")
             }
-            NoWay::NotReady(served) if asked.version.is_none() && !served.is_empty() => {
+            RouteError::NotReady(served) if target.version.is_none() && !served.is_empty() => {
                 Self::unavailable(format!(
                     "no version of {model} that takes production traffic is ready"
                 ))
                 .allowed(versions(served))
                 .hint("try again in a moment, or ask a version by its name")
             }
-            NoWay::NotReady(_) | NoWay::AllTried => {
+            RouteError::NotReady(_) | RouteError::AllTried => {
                 Self::unavailable(format!("no replica of {model} is ready"))
                     .hint("they may just be starting; try again in a moment")
             }
@@ -172,8 +176,8 @@ impl Refusal {
     }
 
     /// A replica failed, and the request may not or cannot be sent to another.
-    pub fn failed(asked: &Asked<'_>, failure: Failure) -> Self {
-        let model = shown(asked.model);
+    pub fn replica_failed(target: &RequestTarget<'_>, failure: Failure) -> Self {
+        let model = truncate(target.model);
         match failure {
             Failure::NoConnection | Failure::AgentDown | Failure::NotTaken | Failure::Refused => {
                 Self::unavailable(format!("no replica of {model} took the request"))
@@ -195,9 +199,9 @@ impl Refusal {
     }
 
     /// A replica's own program ended while it had the request.
-    pub fn crashed(asked: &Asked<'_>, how: &str) -> Self {
-        let model = shown(asked.model);
-        let message = format!("the replica of {model} ended before it answered: {how}");
+    pub fn replica_crashed(target: &RequestTarget<'_>, cause: &str) -> Self {
+        let model = truncate(target.model);
+        let message = format!("the replica of {model} ended before it answered: {cause}");
         Self::new(StatusCode::BAD_GATEWAY, "unavailable", message).hint(format!(
             "the request may be the cause; what it wrote: platform deployments logs {model}"
         ))
@@ -209,12 +213,12 @@ impl Refusal {
     }
 
     /// The answer.
-    pub fn answer(self) -> Response<Bytes> {
-        metrics::refused(self.status);
+    pub fn into_response(self) -> Response<Bytes> {
+        metrics::record_rejection(self.status);
         let body = serde_json::to_vec(&self.body).unwrap_or_default();
-        let mut answer = Response::new(Bytes::from(body));
-        *answer.status_mut() = self.status;
-        let headers = answer.headers_mut();
+        let mut response = Response::new(Bytes::from(body));
+        *response.status_mut() = self.status;
+        let headers = response.headers_mut();
         headers.insert(
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/json"),
@@ -225,11 +229,11 @@ impl Refusal {
         if self.status == StatusCode::UNAUTHORIZED {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
-        answer
+        response
     }
 }
 
 /// What a caller wrote, short enough to be repeated to it.
-fn shown(name: &str) -> String {
+fn truncate(name: &str) -> String {
     name.chars().take(80).collect()
 }

@@ -6,7 +6,7 @@ use prost::Message;
 use prost::bytes::{Buf, Bytes, BytesMut};
 
 /// A terminal is drawn anew with far less.
-const LARGEST_BYTES: usize = 1 << 20;
+const MAX_FRAME_BYTES: usize = 1 << 20;
 
 /// A message behind its length.
 pub fn encode(message: &impl Message) -> Bytes {
@@ -15,21 +15,21 @@ pub fn encode(message: &impl Message) -> Bytes {
 
 /// What has come of a stream and was not read yet.
 #[derive(Debug, Default)]
-pub struct Frames(BytesMut);
+pub struct FrameDecoder(BytesMut);
 
 /// What came is not what was awaited, or the connection broke: why, in words.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Garbled(String);
+pub struct FrameError(String);
 
-impl std::fmt::Display for Garbled {
+impl std::fmt::Display for FrameError {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Garbled {}
+impl std::error::Error for FrameError {}
 
-impl Frames {
+impl FrameDecoder {
     /// Takes over what has come.
     pub fn push(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
@@ -40,48 +40,48 @@ impl Frames {
     /// # Errors
     ///
     /// What came is no message of this kind, or one of more than a megabyte.
-    pub fn take<M: Message + Default>(&mut self) -> Result<Option<M>, Garbled> {
-        let garbled = |error: prost::DecodeError| Garbled(error.to_string());
+    pub fn take<M: Message + Default>(&mut self) -> Result<Option<M>, FrameError> {
+        let decode_error = |error: prost::DecodeError| FrameError(error.to_string());
         let mut rest = &self.0[..];
         let length = match prost::decode_length_delimiter(&mut rest) {
             Ok(length) => length,
             // A length has ten bytes at most.
             Err(_) if self.0.len() < 10 => return Ok(None),
-            Err(error) => return Err(garbled(error)),
+            Err(error) => return Err(decode_error(error)),
         };
-        if length > LARGEST_BYTES {
-            return Err(Garbled(format!(
-                "a message of {length} bytes, where at most {LARGEST_BYTES} are taken"
+        if length > MAX_FRAME_BYTES {
+            return Err(FrameError(format!(
+                "a message of {length} bytes, where at most {MAX_FRAME_BYTES} are taken"
             )));
         }
         if rest.len() < length {
             return Ok(None);
         }
-        let head = self.0.len() - rest.len();
-        self.0.advance(head);
+        let prefix_len = self.0.len() - rest.len();
+        self.0.advance(prefix_len);
         M::decode(self.0.split_to(length))
             .map(Some)
-            .map_err(garbled)
+            .map_err(decode_error)
     }
 }
 
 /// The messages of a body, as they come.
 #[derive(Debug)]
-pub struct Messages<S> {
+pub struct MessageReader<S> {
     body: S,
-    frames: Frames,
+    decoder: FrameDecoder,
 }
 
-impl<S, E> Messages<S>
+impl<S, E> MessageReader<S>
 where
     S: Stream<Item = Result<Bytes, E>> + Unpin,
     E: std::fmt::Display,
 {
     /// Of this body.
-    pub fn of(body: S) -> Self {
+    pub fn new(body: S) -> Self {
         Self {
             body,
-            frames: Frames::default(),
+            decoder: FrameDecoder::default(),
         }
     }
 
@@ -95,14 +95,14 @@ where
     /// # Errors
     ///
     /// The body broke off, or holds something else.
-    pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Garbled> {
+    pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, FrameError> {
         loop {
-            if let Some(message) = self.frames.take()? {
+            if let Some(message) = self.decoder.take()? {
                 return Ok(Some(message));
             }
             match self.body.next().await {
-                Some(Ok(bytes)) => self.frames.push(&bytes),
-                Some(Err(error)) => return Err(Garbled(error.to_string())),
+                Some(Ok(bytes)) => self.decoder.push(&bytes),
+                Some(Err(error)) => return Err(FrameError(error.to_string())),
                 None => return Ok(None),
             }
         }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_out_whole_however_the_bytes_arrive() {
+    fn decodes_messages_across_chunk_boundaries() {
         let sent = [
             request("ls"),
             request(&"x".repeat(300)),
@@ -132,11 +132,11 @@ mod tests {
         ];
         let bytes: Vec<u8> = sent.iter().flat_map(|one| encode(one).to_vec()).collect();
         for piece in [1, 7, bytes.len()] {
-            let mut frames = Frames::default();
+            let mut decoder = FrameDecoder::default();
             let mut read = Vec::new();
             for piece in bytes.chunks(piece) {
-                frames.push(piece);
-                while let Some(message) = frames.take::<VisitRequest>().unwrap() {
+                decoder.push(piece);
+                while let Some(message) = decoder.take::<VisitRequest>().unwrap() {
                     read.push(message);
                 }
             }
@@ -145,15 +145,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_and_one_without_end_are_refused() {
-        let refused = |bytes: &[u8]| {
-            let mut frames = Frames::default();
-            frames.push(bytes);
-            frames.take::<VisitRequest>().is_err()
+    fn rejects_malformed_and_oversized_frames() {
+        let is_rejected = |bytes: &[u8]| {
+            let mut decoder = FrameDecoder::default();
+            decoder.push(bytes);
+            decoder.take::<VisitRequest>().is_err()
         };
-        assert!(refused(&[0xff; 10]));
-        assert!(refused(&[0xff, 0xff, 0xff, 0x7f]));
-        assert!(refused(&[2, 0x0a, 0x7f]));
-        assert!(!refused(&[]));
+        assert!(is_rejected(&[0xff; 10]));
+        assert!(is_rejected(&[0xff, 0xff, 0xff, 0x7f]));
+        assert!(is_rejected(&[2, 0x0a, 0x7f]));
+        assert!(!is_rejected(&[]));
     }
 }

@@ -23,20 +23,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_hour_of_half_a_device_costs_half_its_price() {
-        let held = gpu_milli_us(500, 1_000, 1_000 + HOUR_US);
-        assert_eq!(cost_micro(held, 4_000_000), 2_000_000);
+    fn half_gpu_costs_half_the_hourly_price() {
+        let usage = gpu_milli_us(500, 1_000, 1_000 + HOUR_US);
+        assert_eq!(cost_micro(usage, 4_000_000), 2_000_000);
     }
 
     #[test]
-    fn a_clock_that_did_not_advance_costs_nothing() {
+    fn empty_or_negative_interval_has_zero_usage() {
         assert_eq!(gpu_milli_us(1000, 5, 5), 0);
         assert_eq!(gpu_milli_us(1000, 5, 4), 0);
     }
 
     #[test]
-    fn a_century_of_a_large_gang_does_not_overflow() {
-        let held = gpu_milli_us(u32::MAX, 0, 100 * 365 * 24 * HOUR_US);
-        assert!(cost_micro(held, u64::MAX) > 0);
+    fn extreme_usage_does_not_overflow() {
+        let usage = gpu_milli_us(u32::MAX, 0, 100 * 365 * 24 * HOUR_US);
+        assert!(cost_micro(usage, u64::MAX) > 0);
     }
 }

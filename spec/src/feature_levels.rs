@@ -41,10 +41,10 @@ pub const PACKAGE_INDEXES_LEVEL: u32 = 11;
 pub const AGENT_KEYS_LEVEL: u32 = 11;
 
 /// A run is charged until it ended, also where that was learned later.
-pub const TRUE_END_LEVEL: u32 = 11;
+pub const ACTUAL_END_TIME_LEVEL: u32 = 11;
 
 /// Replicas reserve the memory that the model used when it was validated.
-pub const MEASURED_LEVEL: u32 = 11;
+pub const MEASURED_MEMORY_LEVEL: u32 = 11;
 
 /// The log records what silent nodes have not sent, and gives versions of models their numbers.
 pub const RESULTS_LEVEL: u32 = 11;

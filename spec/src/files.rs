@@ -1,12 +1,12 @@
 //! Limits on stored files, which clients check before they upload.
 
 /// Largest blob that may be stored: a model's weights, not a disk image of everything.
-pub const LARGEST_BLOB_BYTES: u64 = 64 * 1024 * 1024 * 1024;
+pub const MAX_BLOB_BYTES: u64 = 64 * 1024 * 1024 * 1024;
 
 /// Checks the path of an artifact, or of a model's file: relative, `/` between parts, and it never leaves its folder on any
 /// operating system that may one day read it.
 pub fn check_path(path: &str) -> Result<(), String> {
-    let shown = || path.chars().take(80).collect::<String>();
+    let truncated = || path.chars().take(80).collect::<String>();
     if path.is_empty() || path.len() > 1024 {
         return Err(format!(
             "a path has {} bytes, allowed are 1 to 1024",
@@ -16,7 +16,7 @@ pub fn check_path(path: &str) -> Result<(), String> {
     if path.chars().any(|c| c.is_control() || c == '\\') {
         return Err(format!(
             "path {:?} has a control character or a backslash",
-            shown()
+            truncated()
         ));
     }
     if path
@@ -25,12 +25,12 @@ pub fn check_path(path: &str) -> Result<(), String> {
     {
         return Err(format!(
             "path {:?} is not a plain relative path: no leading '/', no empty part, no '.' and no '..'",
-            shown()
+            truncated()
         ));
     }
     // `C:x` is a drive elsewhere.
     if path.as_bytes().get(1) == Some(&b':') {
-        return Err(format!("path {:?} names a drive", shown()));
+        return Err(format!("path {:?} names a drive", truncated()));
     }
     Ok(())
 }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_that_leave_the_folder_are_refused() {
+    fn rejects_paths_that_escape_the_folder() {
         for good in ["a", "a/b.txt", "model/.hidden", "a..b", "ünïcode"] {
             assert_eq!(check_path(good), Ok(()), "{good}");
         }

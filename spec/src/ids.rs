@@ -281,7 +281,7 @@ impl fmt::Display for DeviceId {
 
 /// One member of one attempt of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct MemberKey {
+pub struct RankKey {
     /// The run.
     pub run: RunId,
     /// From 1.
@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_compare_as_their_text_does() {
+    fn name_order_matches_string_order() {
         let texts = [
             "a",
             "a-",
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn names_keep_to_their_grammar() {
+    fn validates_name_grammar() {
         for good in ["a", "nlp", "a100-80g", "0x", "team.one_two"] {
             assert!(TenantName::new(good).is_ok(), "{good}");
         }
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn run_ids_read_back_what_they_print_and_nothing_else() {
+    fn run_id_parses_only_canonical_form() {
         assert_eq!("run-17".parse::<RunId>(), Ok(RunId(17)));
         assert_eq!(RunId(17).to_string(), "run-17");
         for bad in [

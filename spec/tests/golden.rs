@@ -3,7 +3,7 @@
 //! Each file in `golden/` has `input:` lines, each followed by what the code makes of it. `UPDATE_GOLDEN=1` rewrites the
 //! files. A changed `json:` or `msgpack:` line breaks released data or clients.
 
-use platform_spec::estimates::Outlook;
+use platform_spec::estimates::StartEstimate;
 use platform_spec::tracking::{ModelVersion, Point, Progress};
 use platform_spec::*;
 use schemars::transform::{RecursiveTransform, Transform};
@@ -75,8 +75,8 @@ fn wire_encodings_are_unchanged() {
     wire::<Point>("point");
     wire::<Progress>("progress");
     wire::<OffPlatformTotal>("off_platform");
-    wire::<Spell>("history_attempt");
-    wire::<Outlook>("start_estimate");
+    wire::<AllocationPeriod>("history_attempt");
+    wire::<StartEstimate>("start_estimate");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn stored_encodings_are_unchanged() {
     stored::<Override>("override");
     stored::<Buddy>("buddy");
     stored::<Vec<NoteKind>>("note_kind");
-    stored::<Vec<MemberPhase>>("member_phase");
+    stored::<Vec<RankPhase>>("member_phase");
 }
 
 /// Audit entries of earlier releases hash this text, so the names of these types and fields are stored data.

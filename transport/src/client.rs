@@ -80,7 +80,7 @@ where
 
     /// Stops using the open connections, and tries the next coordinator first.
     pub fn fail_over(&mut self) {
-        self.connector.try_another();
+        self.connector.rotate();
         *self = self.with_new_pool();
     }
 

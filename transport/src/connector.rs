@@ -1,7 +1,7 @@
 //! Opens connections to coordinators, with failover between their addresses.
 
 use crate::tls::SERVER_NAME;
-use crate::tls::outside_config;
+use crate::tls::external_client_config;
 use http::Uri;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -25,29 +25,29 @@ pub struct Connector {
     https: HttpsConnector<HttpConnector>,
     addresses: Arc<[Uri]>,
     current: Arc<AtomicUsize>,
-    within: Duration,
+    connect_timeout: Duration,
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Of several servers one may stand still: its machine takes connections, and nobody speaks. So the next one is asked as
 /// well after this, and whoever answers first is taken.
-const HEAD_START: Duration = Duration::from_millis(100);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 
 impl Connector {
     /// For servers outside the cluster: verifies the URL's host name, speaks HTTP/1.1, and leaves timeouts to the caller.
     pub(crate) fn external() -> Self {
-        let https = HttpsConnectorBuilder::new().with_tls_config(outside_config());
+        let https = HttpsConnectorBuilder::new().with_tls_config(external_client_config());
         Self {
             https: https.https_or_http().enable_http1().build(),
             addresses: Arc::default(),
             current: Arc::default(),
-            within: Duration::MAX,
+            connect_timeout: Duration::MAX,
         }
     }
 
     /// The same trust, for any of these servers, whatever address is asked for.
-    pub fn to_any_of(&self, addresses: Vec<Uri>) -> Self {
+    pub fn with_addresses(&self, addresses: Vec<Uri>) -> Self {
         Self {
             addresses: addresses.into(),
             current: Arc::default(),
@@ -56,15 +56,15 @@ impl Connector {
     }
 
     /// The same for whoever has something better to do than to wait for a server that says nothing.
-    pub fn within(&self, within: Duration) -> Self {
+    pub fn with_timeout(&self, connect_timeout: Duration) -> Self {
         Self {
-            within,
+            connect_timeout,
             ..self.clone()
         }
     }
 
     /// The next connection goes elsewhere first.
-    pub fn try_another(&self) {
+    pub fn rotate(&self) {
         self.current.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -78,38 +78,39 @@ impl Service<Uri> for Connector {
         self.https.poll_ready(context)
     }
 
-    fn call(&mut self, asked: Uri) -> Self::Future {
+    fn call(&mut self, uri: Uri) -> Self::Future {
         let mut connector = self.clone();
         Box::pin(async move {
             let addresses = Arc::clone(&connector.addresses);
             if addresses.is_empty() {
-                return timeout(connector.within, connector.https.call(asked)).await?;
+                return timeout(connector.connect_timeout, connector.https.call(uri)).await?;
             }
             let first = connector.current.load(Ordering::Relaxed);
-            let within = connector.within;
-            let mut numbers = first..first + addresses.len();
+            let connect_timeout = connector.connect_timeout;
+            let mut indices = first..first + addresses.len();
             // Those that are still on their way when one has answered end with this.
-            let mut tries = JoinSet::new();
-            let mut refused: Self::Error = "no address to connect to".into();
+            let mut attempts = JoinSet::new();
+            let mut last_error: Self::Error = "no address to connect to".into();
             loop {
-                if let Some(number) = numbers.next() {
-                    let address = addresses[number % addresses.len()].clone();
+                if let Some(index) = indices.next() {
+                    let address = addresses[index % addresses.len()].clone();
                     let connecting = connector.https.call(address);
-                    tries.spawn(async move { (number, timeout(within, connecting).await) });
+                    attempts
+                        .spawn(async move { (index, timeout(connect_timeout, connecting).await) });
                 }
-                let patience = match numbers.is_empty() {
-                    true => within * 2,
-                    false => HEAD_START,
+                let wait = match indices.is_empty() {
+                    true => connect_timeout * 2,
+                    false => ATTEMPT_DELAY,
                 };
-                match timeout(patience, tries.join_next()).await {
-                    Ok(Some(Ok((number, Ok(Ok(stream)))))) => {
-                        connector.current.store(number, Ordering::Relaxed);
+                match timeout(wait, attempts.join_next()).await {
+                    Ok(Some(Ok((index, Ok(Ok(stream)))))) => {
+                        connector.current.store(index, Ordering::Relaxed);
                         return Ok(stream);
                     }
-                    Ok(Some(Ok((_, Ok(Err(error)))))) => refused = error,
-                    Ok(Some(Ok((_, Err(silence))))) => refused = silence.into(),
-                    Ok(Some(Err(broken))) => refused = broken.into(),
-                    Ok(None) => return Err(refused),
+                    Ok(Some(Ok((_, Ok(Err(error)))))) => last_error = error,
+                    Ok(Some(Ok((_, Err(elapsed))))) => last_error = elapsed.into(),
+                    Ok(Some(Err(join_error))) => last_error = join_error.into(),
+                    Ok(None) => return Err(last_error),
                     Err(_) => {}
                 }
             }
@@ -134,19 +135,19 @@ pub fn connector(config: ClientConfig) -> Connector {
         https,
         addresses: Arc::default(),
         current: Arc::default(),
-        within: CONNECT_TIMEOUT,
+        connect_timeout: CONNECT_TIMEOUT,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::plain_config;
+    use crate::tls::anonymous_client_config;
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn a_server_that_stands_still_keeps_nobody_waiting_who_knows_another() {
-        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    async fn fails_over_from_hung_server_without_waiting_for_timeout() {
+        let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let open = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = |listener: &TcpListener, scheme| {
@@ -154,18 +155,18 @@ mod tests {
             format!("{scheme}://{address}").parse::<Uri>().unwrap()
         };
         // It takes the connection and says nothing to the handshake.
-        let addresses = [(&closed, "http"), (&silent, "https"), (&open, "http")];
+        let addresses = [(&closed, "http"), (&hung, "https"), (&open, "http")];
         let addresses = addresses.map(|(listener, scheme)| at(listener, scheme));
         drop(closed);
         let forever = Duration::from_secs(3_600);
-        let mut any = connector(plain_config(None).unwrap())
-            .to_any_of(addresses.to_vec())
-            .within(forever);
-        let asked = Uri::from_static("https://coordinator");
-        any.call(asked.clone()).await.unwrap();
+        let mut any = connector(anonymous_client_config(None).unwrap())
+            .with_addresses(addresses.to_vec())
+            .with_timeout(forever);
+        let uri = Uri::from_static("https://coordinator");
+        any.call(uri.clone()).await.unwrap();
         assert_eq!(any.current.load(Ordering::Relaxed), 2, "it stays with that");
         drop(open);
-        let none = any.to_any_of(addresses[..1].to_vec());
-        assert!(none.clone().call(asked).await.is_err());
+        let none = any.with_addresses(addresses[..1].to_vec());
+        assert!(none.clone().call(uri).await.is_err());
     }
 }

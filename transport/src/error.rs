@@ -22,9 +22,9 @@ pub fn causes<'a>(
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     let mut next = Some(error);
     std::iter::from_fn(move || {
-        let now = next?;
-        next = now.source();
-        Some(now)
+        let current = next?;
+        next = current.source();
+        Some(current)
     })
 }
 

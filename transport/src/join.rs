@@ -2,7 +2,7 @@
 
 use crate::HttpClient;
 use crate::error::TransportError;
-use crate::tls::{Request, joining_config};
+use crate::tls::{SigningRequest, pinned_client_config};
 use crate::{Connector, connector};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -16,10 +16,10 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// An answer that takes longer is not coming; elections end within a few seconds.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-const LARGEST_ANSWER_BYTES: usize = 1024 * 1024;
-const TRIES: u32 = 5;
-const PAUSE: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
+const MAX_ATTEMPTS: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 const PREFIX: &str = "plj_";
 
 /// A join token as people pass it on: the secret, and the fingerprint of the authority, so that the
@@ -29,12 +29,12 @@ pub struct JoinToken {
     /// 256 random bits, hex.
     pub secret: String,
     /// SHA-256 of the authority's certificate, hex.
-    pub authority: String,
+    pub ca_fingerprint: String,
 }
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{PREFIX}{}.{}", self.secret, self.authority)
+        write!(formatter, "{PREFIX}{}.{}", self.secret, self.ca_fingerprint)
     }
 }
 
@@ -42,16 +42,16 @@ impl FromStr for JoinToken {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let (secret, authority) = text
+        let (secret, ca_fingerprint) = text
             .trim()
             .strip_prefix(PREFIX)
             .and_then(|rest| rest.split_once('.'))
             .ok_or(())?;
         let is_hex = |part: &str| part.len() == 64 && part.bytes().all(|b| b.is_ascii_hexdigit());
-        (is_hex(secret) && is_hex(authority))
+        (is_hex(secret) && is_hex(ca_fingerprint))
             .then(|| Self {
                 secret: secret.to_owned(),
-                authority: authority.to_owned(),
+                ca_fingerprint: ca_fingerprint.to_owned(),
             })
             .ok_or(())
     }
@@ -62,14 +62,14 @@ impl FromStr for JoinToken {
 pub enum CallError {
     /// The other end said no, and why.
     #[error("{}", .0.message)]
-    Refused(Box<ErrorBody>),
+    Rejected(Box<ErrorBody>),
     /// Nobody answered, or not in a way that we know.
-    #[error("no answer from {address}: {why}")]
-    Silent {
+    #[error("no answer from {address}: {reason}")]
+    Unavailable {
         /// Asked.
         address: String,
         /// Why.
-        why: String,
+        reason: String,
     },
     /// Our own side.
     #[error(transparent)]
@@ -88,10 +88,10 @@ pub async fn call<T: DeserializeOwned>(
     path: &str,
     body: &impl Serialize,
 ) -> Result<T, CallError> {
-    call_with(connector, address, method, path, HeaderMap::new(), body).await
+    call_with_headers(connector, address, method, path, HeaderMap::new(), body).await
 }
 
-async fn call_with<T: DeserializeOwned>(
+async fn call_with_headers<T: DeserializeOwned>(
     connector: Connector,
     address: &str,
     method: Method,
@@ -99,27 +99,27 @@ async fn call_with<T: DeserializeOwned>(
     headers: HeaderMap,
     body: &impl Serialize,
 ) -> Result<T, CallError> {
-    let silent = |why: String| CallError::Silent {
+    let unavailable = |reason: String| CallError::Unavailable {
         address: address.to_owned(),
-        why,
+        reason,
     };
-    let bytes = serde_json::to_vec(body).map_err(|error| silent(error.to_string()))?;
+    let bytes = serde_json::to_vec(body).map_err(|error| unavailable(error.to_string()))?;
     let mut request = http::Request::builder()
         .method(method)
         .uri(format!("https://{address}{path}"))
         .header(CONTENT_TYPE, "application/json")
         .body(Full::new(Bytes::from(bytes)))
-        .map_err(|error| silent(error.to_string()))?;
+        .map_err(|error| unavailable(error.to_string()))?;
     request.headers_mut().extend(headers);
     let client = HttpClient::new(connector);
-    let response = client.fetch(request, LARGEST_ANSWER_BYTES, ANSWER_WITHIN);
-    let (status, bytes) = response.await.map_err(silent)?;
+    let response = client.fetch(request, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT);
+    let (status, bytes) = response.await.map_err(unavailable)?;
     if status.is_success() {
-        return serde_json::from_slice(&bytes).map_err(|error| silent(error.to_string()));
+        return serde_json::from_slice(&bytes).map_err(|error| unavailable(error.to_string()));
     }
     match serde_json::from_slice(&bytes) {
-        Ok(body) => Err(CallError::Refused(Box::new(body))),
-        Err(_) => Err(silent(format!("it answered {status}"))),
+        Ok(body) => Err(CallError::Rejected(Box::new(body))),
+        Err(_) => Err(unavailable(format!("it answered {status}"))),
     }
 }
 
@@ -136,11 +136,11 @@ pub async fn join(
     agent_key: Option<&str>,
     feature_level: u32,
 ) -> Result<(String, JoinAnswer), CallError> {
-    let Request {
+    let SigningRequest {
         key_pem,
         request_pem,
-    } = Request::new()?;
-    let connector = connector(joining_config(&token.authority)?);
+    } = SigningRequest::new()?;
+    let connector = connector(pinned_client_config(&token.ca_fingerprint)?);
     let body = JoinRequest {
         secret: token.secret.clone(),
         certificate_request: request_pem,
@@ -151,14 +151,17 @@ pub async fn join(
     let key = agent_key.and_then(|key| HeaderValue::from_str(key).ok());
     let key = key.map(|key| (HeaderName::from_static(AGENT_KEY), key));
     let headers: HeaderMap = key.into_iter().collect();
-    let mut tries = 0;
+    let mut attempts = 0;
     loop {
-        tries += 1;
+        attempts += 1;
         // An answer that was lost is given again, to the same key.
         let (connector, headers) = (connector.clone(), headers.clone());
-        match call_with(connector, address, Method::POST, "/v1/join", headers, &body).await {
-            Err(CallError::Silent { .. }) if tries < TRIES => tokio::time::sleep(PAUSE).await,
-            answer => return Ok((key_pem, answer?)),
+        match call_with_headers(connector, address, Method::POST, "/v1/join", headers, &body).await
+        {
+            Err(CallError::Unavailable { .. }) if attempts < MAX_ATTEMPTS => {
+                tokio::time::sleep(RETRY_DELAY).await
+            }
+            response => return Ok((key_pem, response?)),
         }
     }
 }
@@ -168,15 +171,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_join_token_reads_as_it_was_written_and_half_of_one_does_not() {
+    fn join_token_round_trips_and_rejects_malformed_input() {
         let token = JoinToken {
             secret: "ab".repeat(32),
-            authority: "12".repeat(32),
+            ca_fingerprint: "12".repeat(32),
         };
         assert_eq!(token.to_string().parse(), Ok(token.clone()));
         let half = format!("plj_{}", token.secret);
-        for wrong in ["", "plt_x.y", &half, &token.to_string()[..100]] {
-            assert_eq!(wrong.parse::<JoinToken>(), Err(()), "{wrong}");
+        for invalid in ["", "plt_x.y", &half, &token.to_string()[..100]] {
+            assert_eq!(invalid.parse::<JoinToken>(), Err(()), "{invalid}");
         }
     }
 }

@@ -17,5 +17,5 @@ pub use connector::{Connector, connector};
 pub use error::{TransportError, causes, root_cause};
 pub use join::{CallError, JoinToken, call, join};
 pub use tls::*;
-pub use unauthenticated::{Stranger, Strangers};
-pub use unix_socket::{connect_locally, was_left_unread};
+pub use unauthenticated::{PreAuthGuard, PreAuthLimiter};
+pub use unix_socket::{connect_unix_socket, was_left_unread};

@@ -13,109 +13,109 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 /// For how long most servers wait for a caller to be known.
-const KNOWN_WITHIN: Duration = Duration::from_secs(30);
+const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The part of a process's open files that they may take.
-const PART_OF_FILES: u64 = 4;
+const FD_LIMIT_DIVISOR: u64 = 4;
 /// A few kilobytes of memory each.
-const MOST: u64 = 4_096;
+const MAX_CONNECTIONS: u64 = 4_096;
 
 /// Those of one server.
 #[derive(Debug)]
-pub struct Strangers {
-    most: usize,
-    within: Duration,
-    waiting: Mutex<Waiting>,
+pub struct PreAuthLimiter {
+    limit: usize,
+    timeout: Duration,
+    waiting: Mutex<PendingConnections>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingConnections {
     next: u64,
     /// By the order in which they came, with what tells each that it has to leave.
-    all: BTreeMap<u64, Arc<Notify>>,
+    connections: BTreeMap<u64, Arc<Notify>>,
 }
 
 /// One of them.
 #[derive(Debug)]
-pub struct Stranger {
-    number: u64,
-    until: Instant,
-    leave: Arc<Notify>,
-    is_known: AtomicBool,
-    strangers: Arc<Strangers>,
+pub struct PreAuthGuard {
+    id: u64,
+    deadline: Instant,
+    evict: Arc<Notify>,
+    is_authenticated: AtomicBool,
+    limiter: Arc<PreAuthLimiter>,
 }
 
-impl Strangers {
+impl PreAuthLimiter {
     /// So many at once, each for so long.
-    pub fn new(most: usize, within: Duration) -> Arc<Self> {
+    pub fn new(limit: usize, timeout: Duration) -> Arc<Self> {
         Arc::new(Self {
-            most,
-            within,
+            limit,
+            timeout,
             waiting: Mutex::default(),
         })
     }
 
     /// As many as this process can have beside its callers.
-    pub fn of_this_process() -> Arc<Self> {
+    pub fn from_fd_limit() -> Arc<Self> {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let most = (files / PART_OF_FILES).clamp(1, MOST);
-        Self::new(usize::try_from(most).unwrap_or(usize::MAX), KNOWN_WITHIN)
+        let limit = (files / FD_LIMIT_DIVISOR).clamp(1, MAX_CONNECTIONS);
+        Self::new(usize::try_from(limit).unwrap_or(usize::MAX), AUTH_TIMEOUT)
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn waiting(&self) -> MutexGuard<'_, PendingConnections> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A connection has come in; the oldest is told to leave where there are too many now.
-    pub fn admit(self: &Arc<Self>) -> Arc<Stranger> {
-        let leave = Arc::new(Notify::new());
+    pub fn admit(self: &Arc<Self>) -> Arc<PreAuthGuard> {
+        let evict = Arc::new(Notify::new());
         let mut waiting = self.waiting();
-        let number = waiting.next;
+        let id = waiting.next;
         waiting.next += 1;
-        waiting.all.insert(number, Arc::clone(&leave));
-        if waiting.all.len() > self.most
-            && let Some((_, oldest)) = waiting.all.pop_first()
+        waiting.connections.insert(id, Arc::clone(&evict));
+        if waiting.connections.len() > self.limit
+            && let Some((_, oldest)) = waiting.connections.pop_first()
         {
             oldest.notify_one();
         }
         drop(waiting);
-        Arc::new(Stranger {
-            number,
-            until: Instant::now() + self.within,
-            leave,
-            is_known: AtomicBool::new(false),
-            strangers: Arc::clone(self),
+        Arc::new(PreAuthGuard {
+            id,
+            deadline: Instant::now() + self.timeout,
+            evict,
+            is_authenticated: AtomicBool::new(false),
+            limiter: Arc::clone(self),
         })
     }
 }
 
-impl Stranger {
+impl PreAuthGuard {
     /// Its caller has said who it is.
-    pub fn is_known_now(&self) {
-        if !self.is_known.swap(true, Ordering::Relaxed) {
-            self.strangers.waiting().all.remove(&self.number);
+    pub fn mark_authenticated(&self) {
+        if !self.is_authenticated.swap(true, Ordering::Relaxed) {
+            self.limiter.waiting().connections.remove(&self.id);
         }
     }
 
     /// Whether its caller has.
-    pub fn is_known(&self) -> bool {
-        self.is_known.load(Ordering::Relaxed)
+    pub fn is_authenticated(&self) -> bool {
+        self.is_authenticated.load(Ordering::Relaxed)
     }
 
     /// Ends when the connection has to be closed, which is never once its caller is known.
-    pub async fn has_to_leave(self: Arc<Self>) {
+    pub async fn evicted(self: Arc<Self>) {
         tokio::select! {
-            () = self.leave.notified() => {}
-            () = sleep_until(self.until) => {}
+            () = self.evict.notified() => {}
+            () = sleep_until(self.deadline) => {}
         }
-        if self.is_known() {
+        if self.is_authenticated() {
             std::future::pending().await
         }
     }
 }
 
-impl Drop for Stranger {
+impl Drop for PreAuthGuard {
     fn drop(&mut self) {
-        self.is_known_now();
+        self.mark_authenticated();
     }
 }
 
@@ -125,32 +125,32 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
-    fn has_to_leave(stranger: &Arc<Stranger>) -> bool {
-        let leaves = pin!(Arc::clone(stranger).has_to_leave());
-        leaves.poll(&mut Context::from_waker(Waker::noop())) == Poll::Ready(())
+    fn is_evicted(guard: &Arc<PreAuthGuard>) -> bool {
+        let eviction = pin!(Arc::clone(guard).evicted());
+        eviction.poll(&mut Context::from_waker(Waker::noop())) == Poll::Ready(())
     }
 
     #[tokio::test]
-    async fn the_oldest_stranger_makes_room_for_the_newest_and_who_is_known_stays() {
-        let strangers = Strangers::new(2, Duration::from_secs(3_600));
-        let [known, oldest, left] = [(); 3].map(|()| strangers.admit());
+    async fn evicts_oldest_unauthenticated_connection_at_limit() {
+        let limiter = PreAuthLimiter::new(2, Duration::from_secs(3_600));
+        let [authenticated, oldest, closed] = [(); 3].map(|()| limiter.admit());
         // There was one too many, and it has said who it is at the last moment.
-        known.is_known_now();
-        assert!(!has_to_leave(&known));
-        drop(left);
-        let newer = strangers.admit();
-        assert!(!has_to_leave(&oldest));
-        let newest = strangers.admit();
-        assert!(has_to_leave(&oldest));
-        assert!(!has_to_leave(&newer) && !has_to_leave(&newest));
+        authenticated.mark_authenticated();
+        assert!(!is_evicted(&authenticated));
+        drop(closed);
+        let newer = limiter.admit();
+        assert!(!is_evicted(&oldest));
+        let newest = limiter.admit();
+        assert!(is_evicted(&oldest));
+        assert!(!is_evicted(&newer) && !is_evicted(&newest));
     }
 
     #[tokio::test]
-    async fn whoever_says_nothing_for_too_long_has_to_leave() {
-        let strangers = Strangers::new(2, Duration::ZERO);
-        let (known, silent) = (strangers.admit(), strangers.admit());
-        known.is_known_now();
-        silent.has_to_leave().await;
-        assert!(!has_to_leave(&known));
+    async fn evicts_unauthenticated_connection_after_timeout() {
+        let limiter = PreAuthLimiter::new(2, Duration::ZERO);
+        let (authenticated, silent) = (limiter.admit(), limiter.admit());
+        authenticated.mark_authenticated();
+        silent.evicted().await;
+        assert!(!is_evicted(&authenticated));
     }
 }

@@ -17,17 +17,17 @@ use tokio::net::UnixStream;
 /// # Errors
 ///
 /// Nobody listens there, or what is there is no socket.
-pub async fn connect_locally(path: &Path) -> io::Result<UnixStream> {
-    let place = open(
+pub async fn connect_unix_socket(path: &Path) -> io::Result<UnixStream> {
+    let fd = open(
         path,
         OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
         Mode::empty(),
     )?;
-    if FileType::from_raw_mode(fstat(&place)?.st_mode) != FileType::Socket {
-        let why = format!("{} is no socket", path.display());
-        return Err(io::Error::new(io::ErrorKind::ConnectionRefused, why));
+    if FileType::from_raw_mode(fstat(&fd)?.st_mode) != FileType::Socket {
+        let reason = format!("{} is no socket", path.display());
+        return Err(io::Error::new(io::ErrorKind::ConnectionRefused, reason));
     }
-    UnixStream::connect(format!("/proc/self/fd/{}", place.as_raw_fd())).await
+    UnixStream::connect(format!("/proc/self/fd/{}", fd.as_raw_fd())).await
 }
 
 /// Whether a request to such a socket surely was not begun: the kernel says so of one whose other end closed before
@@ -49,18 +49,21 @@ mod tests {
     use tokio::net::UnixListener;
 
     #[tokio::test]
-    async fn a_socket_is_connected_to_and_a_link_to_one_is_not() {
+    async fn connects_to_socket_but_not_through_symlink() {
         let folder = tempfile::tempdir().unwrap();
-        let place = |name: &str| folder.path().join(name);
-        let listener = UnixListener::bind(place("socket")).unwrap();
-        connect_locally(&place("socket")).await.unwrap();
-        std::os::unix::fs::symlink(place("socket"), place("link")).unwrap();
-        std::fs::write(place("file"), "").unwrap();
-        for wrong in ["link", "file", "absent"] {
-            assert!(connect_locally(&place(wrong)).await.is_err(), "{wrong}");
+        let path = |name: &str| folder.path().join(name);
+        let listener = UnixListener::bind(path("socket")).unwrap();
+        connect_unix_socket(&path("socket")).await.unwrap();
+        std::os::unix::fs::symlink(path("socket"), path("link")).unwrap();
+        std::fs::write(path("file"), "").unwrap();
+        for invalid in ["link", "file", "absent"] {
+            assert!(
+                connect_unix_socket(&path(invalid)).await.is_err(),
+                "{invalid}"
+            );
         }
         drop(listener);
-        let closed = connect_locally(&place("socket")).await.unwrap_err();
+        let closed = connect_unix_socket(&path("socket")).await.unwrap_err();
         assert_eq!(closed.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

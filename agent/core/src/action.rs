@@ -29,9 +29,9 @@ pub enum Action {
         signal: WarningSignal,
     },
     /// Write the notice of its assignment into its log, unless an agent before us has.
-    Note(Key),
+    WriteNotice(Key),
     /// SIGKILL does not end it: see whether it hangs in the kernel, and answer then that it is lost.
-    Examine(Key),
+    CheckHung(Key),
     /// It ended just now, or was found ended: its log can be stored.
     Ended(Key),
     /// It ended and the coordinator knows: clean up all that is left of it.

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The margin before the lease's end is a quarter of it, and never more than this.
-const LONGEST_MARGIN_US: u64 = 5_000_000;
+const MAX_MARGIN_US: u64 = 5_000_000;
 
 /// The right to hold what is fenced, by CLOCK_BOOTTIME: that clock goes on while a machine sleeps.
 ///
@@ -35,7 +35,7 @@ impl Lease {
     }
 
     fn margin_us(self) -> u64 {
-        (self.length_us / 4).min(LONGEST_MARGIN_US)
+        (self.length_us / 4).min(MAX_MARGIN_US)
     }
 }
 

@@ -12,10 +12,10 @@ mod reconcile;
 
 pub use action::Action;
 pub use lease::Lease;
-pub use member::HANGS_AFTER;
+pub use member::HANG_TIMEOUT;
 pub use model::{
-    Assignment, Device, End, Exit, GrantedDevice, Intent, Key, MemberReport, Now, Observation,
-    Signal, StopCause, Wiring, Workload,
+    Assignment, Device, DeviceTopology, End, Exit, GrantedDevice, Intent, Key, Now, Observation,
+    RankReport, Signal, StopCause, Workload,
 };
 pub use platform_spec::{FEATURE_LEVEL, LaunchOptions, Warning, WarningSignal};
-pub use reconcile::{Core, Desired, HeldMemory, MemoryCap, StaleSession};
+pub use reconcile::{Core, DesiredState, DeviceMemoryUsage, MemoryCap, StaleSession};

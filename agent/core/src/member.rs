@@ -2,19 +2,19 @@
 
 use crate::action::Action;
 use crate::model::{
-    Assignment, End, Exit, Intent, MemberReport, Now, Observation, Signal, StopCause,
+    Assignment, End, Exit, Intent, Now, Observation, RankReport, Signal, StopCause,
 };
 use core::time::Duration;
-use platform_spec::MemberPhase;
+use platform_spec::RankPhase;
 
 /// SIGKILL is sent again after this long: a process in an uninterruptible wait dies only afterwards,
 /// and a signal lost with a connection to the launcher must not be the last.
-const KILL_AGAIN_US: u64 = 5_000_000;
+const KILL_RETRY_INTERVAL_US: u64 = 5_000_000;
 /// What SIGKILL has not ended for so long may hang in the kernel for ever. A terabyte of memory is given back sooner.
-pub const HANGS_AFTER: Duration = Duration::from_secs(120);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// Checkpoints told of are at least so far apart: one that is made every second must not fill the
 /// coordinator's log, and half a minute of work is not worth choosing by.
-const CHECKPOINTS_APART_US: u64 = 30_000_000;
+const MIN_CHECKPOINT_REPORT_INTERVAL_US: u64 = 30_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
@@ -29,7 +29,7 @@ enum Phase {
 }
 
 #[derive(Debug, Clone)]
-struct Stopping {
+struct StopState {
     cause: StopCause,
     /// When SIGTERM is due.
     terminate_at_us: u64,
@@ -43,7 +43,7 @@ struct Stopping {
     killed_us: Option<u64>,
 }
 
-impl Stopping {
+impl StopState {
     fn new(cause: StopCause, grace_us: u64, now: Now) -> Self {
         let terminate_at_us = cause.terminate_at_us(now);
         Self {
@@ -59,10 +59,10 @@ impl Stopping {
 
 /// A member and all the core knows of it.
 #[derive(Debug, Clone)]
-pub(crate) struct Member {
+pub(crate) struct Rank {
     pub(crate) assignment: Assignment,
     phase: Phase,
-    stopping: Option<Stopping>,
+    stopping: Option<StopState>,
     /// The end of the lease bounds its grace, whatever it is being stopped for.
     fenced: bool,
     /// The warning before its time limit has been sent, or it is too late for it.
@@ -72,7 +72,7 @@ pub(crate) struct Member {
     held_us: Option<u64>,
     checkpointed_us: Option<u64>,
     /// The last of them that was worth a report of its own.
-    checkpoint_told_us: Option<u64>,
+    checkpoint_reported_us: Option<u64>,
     /// Where it answers, by the last word of whoever asks it; empty: it is not ready.
     endpoint: String,
     /// The coordinator has let go of it; forget it once ended.
@@ -80,12 +80,12 @@ pub(crate) struct Member {
     /// Adopted, and it surely never started: nothing is done until the coordinator asks for it again.
     pub(crate) dormant: bool,
     /// The shell was told that it ended.
-    pub(crate) end_told: bool,
+    pub(crate) end_emitted: bool,
     /// The deadline registered for it.
     pub(crate) wake_us: Option<u64>,
 }
 
-impl Member {
+impl Rank {
     pub(crate) fn new(assignment: Assignment, now: Now) -> Self {
         Self {
             assignment,
@@ -96,11 +96,11 @@ impl Member {
             at_us: now.wall_us,
             held_us: None,
             checkpointed_us: None,
-            checkpoint_told_us: None,
+            checkpoint_reported_us: None,
             endpoint: String::new(),
             retire: false,
             dormant: false,
-            end_told: false,
+            end_emitted: false,
             wake_us: None,
         }
     }
@@ -110,15 +110,15 @@ impl Member {
     }
 
     /// A process of it may live.
-    pub(crate) fn may_live(&self) -> bool {
+    pub(crate) fn may_be_alive(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Running { .. })
     }
 
-    pub(crate) fn report(&self) -> MemberReport {
-        let mut report = MemberReport {
+    pub(crate) fn report(&self) -> RankReport {
+        let mut report = RankReport {
             key: self.assignment.key,
             epoch: self.assignment.epoch,
-            state: MemberPhase::Assigned,
+            state: RankPhase::Assigned,
             detail: String::new(),
             end: None,
             message: String::new(),
@@ -132,16 +132,16 @@ impl Member {
             Phase::Preparing {
                 detail: Some(detail),
             } => {
-                report.state = MemberPhase::Preparing;
+                report.state = RankPhase::Preparing;
                 report.detail.clone_from(detail);
             }
             Phase::Starting => {
-                report.state = MemberPhase::Preparing;
+                report.state = RankPhase::Preparing;
                 report.detail = "starting".to_owned();
             }
-            Phase::Running { .. } => report.state = MemberPhase::Running,
+            Phase::Running { .. } => report.state = RankPhase::Running,
             Phase::Ended { end, message } => {
-                report.state = MemberPhase::Ended;
+                report.state = RankPhase::Ended;
                 report.end = Some(end.clone());
                 report.message.clone_from(message);
             }
@@ -151,7 +151,7 @@ impl Member {
 
     /// The workload says that all its work until then is saved; whether that is worth a report now. Any
     /// report tells of the last one.
-    pub(crate) fn checkpointed(&mut self, at_us: u64, now: Now) -> bool {
+    pub(crate) fn record_checkpoint(&mut self, at_us: u64, now: Now) -> bool {
         // What is not yet is not saved.
         let at_us = at_us.min(now.wall_us);
         self.checkpointed_us = self.checkpointed_us.max(Some(at_us));
@@ -164,11 +164,11 @@ impl Member {
             let kill_at_us = now.boottime_us.saturating_add(grace_us);
             stopping.kill_at_us = stopping.kill_at_us.min(kill_at_us);
         }
-        let is_due = self
-            .checkpoint_told_us
-            .is_none_or(|told_us| at_us >= told_us.saturating_add(CHECKPOINTS_APART_US));
+        let is_due = self.checkpoint_reported_us.is_none_or(|reported_us| {
+            at_us >= reported_us.saturating_add(MIN_CHECKPOINT_REPORT_INTERVAL_US)
+        });
         if is_due && !self.ended() {
-            self.checkpoint_told_us = Some(at_us);
+            self.checkpoint_reported_us = Some(at_us);
         }
         is_due && !self.ended()
     }
@@ -182,7 +182,7 @@ impl Member {
     }
 
     /// It answers there from now on, or nowhere when empty. True when the report changed.
-    pub(crate) fn answers_at(&mut self, endpoint: String) -> bool {
+    pub(crate) fn set_endpoint(&mut self, endpoint: String) -> bool {
         let before = self.open_endpoint().to_owned();
         self.endpoint = endpoint;
         self.open_endpoint() != before
@@ -203,7 +203,7 @@ impl Member {
             (Some(observation), cause) => {
                 self.phase = Phase::Starting;
                 let grace_us = self.assignment.grace_ms.saturating_mul(1000);
-                self.stopping = cause.map(|cause| Stopping::new(cause, grace_us, now));
+                self.stopping = cause.map(|cause| StopState::new(cause, grace_us, now));
                 self.observe(observation, now, actions);
             }
         }
@@ -261,7 +261,7 @@ impl Member {
                 true
             }
             (Observation::Ended { exit, at }, Phase::Starting | Phase::Running { .. }) => {
-                self.take_exit(exit, at);
+                self.apply_exit(exit, at);
                 true
             }
             // A late word about a member that is past it: the latest state stands.
@@ -269,7 +269,7 @@ impl Member {
         }
     }
 
-    fn take_exit(&mut self, exit: Exit, at: Now) {
+    fn apply_exit(&mut self, exit: Exit, at: Now) {
         // However it died after our signal, it died of our signal. Vanishing is told as such: nobody
         // can say that the signal arrived.
         let cause = self.stopping.take().map(|stopping| stopping.cause);
@@ -302,7 +302,7 @@ impl Member {
         actions: &mut Vec<Action>,
     ) -> bool {
         let key = self.assignment.key;
-        let served = !self.open_endpoint().is_empty();
+        let was_serving = !self.open_endpoint().is_empty();
         match &self.phase {
             Phase::Ended { .. } => false,
             Phase::Preparing { .. } => {
@@ -312,8 +312,8 @@ impl Member {
             }
             Phase::Starting | Phase::Running { .. } => {
                 self.fenced |= cause == StopCause::Lease;
-                let mut new = Stopping::new(cause, grace_us, now);
-                if let Some(limit_us) = self.limit_at_us() {
+                let mut new = StopState::new(cause, grace_us, now);
+                if let Some(limit_us) = self.time_limit_at_us() {
                     let limit_us = limit_us.max(now.boottime_us);
                     new.terminate_at_us = new.terminate_at_us.min(limit_us);
                     new.kill_at_us = new.kill_at_us.min(limit_us.saturating_add(grace_us));
@@ -323,7 +323,7 @@ impl Member {
                 stopping.kill_at_us = stopping.kill_at_us.min(new.kill_at_us);
                 self.signal_when_due(now, actions);
                 // From now on nobody is to send it requests.
-                served
+                was_serving
             }
         }
     }
@@ -338,12 +338,12 @@ impl Member {
             return;
         };
         let signal = if now.boottime_us >= stopping.kill_at_us {
-            stopping.kill_at_us = now.boottime_us + KILL_AGAIN_US;
+            stopping.kill_at_us = now.boottime_us + KILL_RETRY_INTERVAL_US;
             stopping.signaled = true;
             let killed_us = *stopping.killed_us.get_or_insert(now.boottime_us);
             let killed_for = Duration::from_micros(now.boottime_us.saturating_sub(killed_us));
-            if killed_for >= HANGS_AFTER {
-                actions.push(Action::Examine(self.assignment.key));
+            if killed_for >= HANG_TIMEOUT {
+                actions.push(Action::CheckHung(self.assignment.key));
             }
             Signal::Kill
         } else if stopping.signaled {
@@ -361,7 +361,7 @@ impl Member {
             Signal::Terminate
         };
         if stopping.signaled {
-            stopping.cause.past_saving();
+            stopping.cause.clear_save_deadline();
         }
         actions.push(Action::Signal {
             key: self.assignment.key,
@@ -374,7 +374,9 @@ impl Member {
     pub(crate) fn tick(&mut self, now: Now, actions: &mut Vec<Action>) -> bool {
         if self.stopping.is_none()
             && let Some(limit_ms) = self.time_limit_ms()
-            && self.limit_at_us().is_some_and(|at| at <= now.boottime_us)
+            && self
+                .time_limit_at_us()
+                .is_some_and(|at| at <= now.boottime_us)
         {
             let grace_us = self.assignment.grace_ms.saturating_mul(1000);
             self.stop(StopCause::TimeLimit { limit_ms }, grace_us, now, actions)
@@ -387,7 +389,7 @@ impl Member {
 
     /// When the workload wants to know that its time is nearly over.
     fn warn_at_us(&self) -> Option<u64> {
-        let limit_us = self.limit_at_us().filter(|_| !self.warned)?;
+        let limit_us = self.time_limit_at_us().filter(|_| !self.warned)?;
         let warning = self.assignment.workload.warning?;
         Some(limit_us.saturating_sub(warning.before_ms.saturating_mul(1000)))
     }
@@ -406,7 +408,7 @@ impl Member {
     }
 
     /// When its time limit passes.
-    fn limit_at_us(&self) -> Option<u64> {
+    fn time_limit_at_us(&self) -> Option<u64> {
         let Phase::Running { since_us } = self.phase else {
             return None;
         };
@@ -427,7 +429,7 @@ impl Member {
             Some(stopping) if stopping.signaled => Some(stopping.kill_at_us),
             Some(stopping) => Some(stopping.terminate_at_us.min(stopping.kill_at_us)),
             None => {
-                let due = [self.warn_at_us(), self.limit_at_us()];
+                let due = [self.warn_at_us(), self.time_limit_at_us()];
                 due.into_iter().flatten().min()
             }
         }
@@ -439,7 +441,7 @@ impl Member {
     }
 
     /// Whether the coordinator's word asks for a stop that has not begun.
-    pub(crate) fn told_to_stop(&self) -> bool {
+    pub(crate) fn is_stop_requested(&self) -> bool {
         self.assignment.intent == Intent::Stop && !self.ended()
     }
 }

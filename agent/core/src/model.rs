@@ -3,7 +3,7 @@
 //! Serialisable because an assignment is also the agent's durable record (`assignment.json`).
 
 use core::net::IpAddr;
-use platform_spec::{LaunchOptions, MemberPhase, Warning, WarningSignal};
+use platform_spec::{LaunchOptions, RankPhase, Warning, WarningSignal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -216,12 +216,12 @@ pub struct Device {
     pub simulated: bool,
     /// What it shares with others of the node.
     #[serde(default)]
-    pub wiring: Wiring,
+    pub wiring: DeviceTopology,
 }
 
 /// What a device shares with others of its node. Equal numbers share the thing; absent: not known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Wiring {
+pub struct DeviceTopology {
     /// Devices that reach each other over NVLink.
     pub nvlink_island: Option<u32>,
     /// Devices behind one PCIe switch.
@@ -336,16 +336,16 @@ pub enum End {
 
 /// The latest word about one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberReport {
+pub struct RankReport {
     /// Which.
     pub key: Key,
     /// Epoch of its allocation.
     pub epoch: u64,
     /// Where it stands.
-    pub state: MemberPhase,
+    pub state: RankPhase,
     /// What the node does while preparing.
     pub detail: String,
-    /// With [`MemberPhase::Ended`].
+    /// With [`RankPhase::Ended`].
     pub end: Option<End>,
     /// For the user.
     pub message: String,
@@ -355,7 +355,7 @@ pub struct MemberReport {
     pub checkpointed_us: Option<u64>,
     /// Where it is to be asked, while it serves and is ready; else empty.
     pub endpoint: String,
-    /// With [`MemberPhase::Ended`]: how long this node held it; absent where nobody measured that.
+    /// With [`RankPhase::Ended`]: how long this node held it; absent where nobody measured that.
     pub held_us: Option<u64>,
 }
 
@@ -403,7 +403,7 @@ pub enum StopCause {
 
 impl StopCause {
     /// The same once the stop signal goes out: nobody grants it time to save again.
-    pub(crate) fn past_saving(&mut self) {
+    pub(crate) fn clear_save_deadline(&mut self) {
         if let StopCause::Desired { save_until_us, .. } = self {
             *save_until_us = 0;
         }

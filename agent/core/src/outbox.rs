@@ -3,39 +3,39 @@
 //! States coalesce: a member that prepared, ran and ended since the last batch is told of once, as
 //! ended. An end is never replaced by anything, so it is never lost.
 
-use crate::model::{Key, MemberReport};
+use crate::model::{Key, RankReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Batches under way at once. Two keep the line busy while the first is being committed; more would
 /// only grow what is sent again after a break.
-const WINDOW: usize = 4;
+const MAX_BATCHES_IN_FLIGHT: usize = 4;
 /// Members in a batch: about 100 KiB at most, well below the message limit of 4 MiB.
-const BATCH: usize = 1024;
+const MAX_BATCH_RANKS: usize = 1024;
 /// A batch is sent again when it has not been acknowledged for this long.
-const AGAIN_US: u64 = 3_000_000;
+const RESEND_TIMEOUT_US: u64 = 3_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     changed: BTreeSet<Key>,
-    flying: BTreeMap<u64, Flying>,
+    in_flight: BTreeMap<u64, InFlightBatch>,
     last_sequence: u64,
 }
 
 #[derive(Debug)]
-struct Flying {
+struct InFlightBatch {
     sent_us: u64,
-    members: Vec<MemberReport>,
+    reports: Vec<RankReport>,
 }
 
 impl Outbox {
-    pub(crate) fn changed(&mut self, key: Key) {
+    pub(crate) fn mark_changed(&mut self, key: Key) {
         self.changed.insert(key);
     }
 
     pub(crate) fn forget(&mut self, key: Key) {
         self.changed.remove(&key);
-        for flying in self.flying.values_mut() {
-            flying.members.retain(|report| report.key != key);
+        for batch in self.in_flight.values_mut() {
+            batch.reports.retain(|report| report.key != key);
         }
     }
 
@@ -43,59 +43,59 @@ impl Outbox {
     pub(crate) fn next(
         &mut self,
         now_us: u64,
-        report: impl Fn(Key) -> Option<MemberReport>,
-    ) -> Option<(u64, Vec<MemberReport>)> {
-        let late = self
-            .flying
+        report: impl Fn(Key) -> Option<RankReport>,
+    ) -> Option<(u64, Vec<RankReport>)> {
+        let overdue = self
+            .in_flight
             .iter_mut()
-            .find(|(_, flying)| now_us >= flying.sent_us.saturating_add(AGAIN_US));
-        if let Some((sequence, flying)) = late {
-            flying.sent_us = now_us;
+            .find(|(_, batch)| now_us >= batch.sent_us.saturating_add(RESEND_TIMEOUT_US));
+        if let Some((sequence, batch)) = overdue {
+            batch.sent_us = now_us;
             // Told again as it is now: a batch sent since may have told an end, which nothing overtakes.
-            flying.members = flying
-                .members
+            batch.reports = batch
+                .reports
                 .iter()
-                .filter_map(|told| report(told.key))
+                .filter_map(|previous| report(previous.key))
                 .collect();
-            return Some((*sequence, flying.members.clone()));
+            return Some((*sequence, batch.reports.clone()));
         }
-        if self.changed.is_empty() || self.flying.len() >= WINDOW {
+        if self.changed.is_empty() || self.in_flight.len() >= MAX_BATCHES_IN_FLIGHT {
             return None;
         }
-        let mut members = Vec::new();
-        while members.len() < BATCH
+        let mut reports = Vec::new();
+        while reports.len() < MAX_BATCH_RANKS
             && let Some(key) = self.changed.pop_first()
         {
-            members.extend(report(key));
+            reports.extend(report(key));
         }
-        if members.is_empty() {
+        if reports.is_empty() {
             return None;
         }
         self.last_sequence += 1;
-        self.flying.insert(
+        self.in_flight.insert(
             self.last_sequence,
-            Flying {
+            InFlightBatch {
                 sent_us: now_us,
-                members: members.clone(),
+                reports: reports.clone(),
             },
         );
-        Some((self.last_sequence, members))
+        Some((self.last_sequence, reports))
     }
 
-    pub(crate) fn acknowledged(&mut self, sequence: u64) {
-        self.flying.remove(&sequence);
+    pub(crate) fn acknowledge(&mut self, sequence: u64) {
+        self.in_flight.remove(&sequence);
     }
 
     /// A new session: what flew on the old one may be lost, and Hello tells the latest of everything.
     pub(crate) fn new_session(&mut self) {
-        self.flying.clear();
+        self.in_flight.clear();
         self.changed.clear();
     }
 
     pub(crate) fn next_wake_us(&self) -> Option<u64> {
-        self.flying
+        self.in_flight
             .values()
-            .map(|flying| flying.sent_us.saturating_add(AGAIN_US))
+            .map(|batch| batch.sent_us.saturating_add(RESEND_TIMEOUT_US))
             .min()
     }
 }

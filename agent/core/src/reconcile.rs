@@ -5,22 +5,22 @@
 
 mod caps;
 
-pub use caps::{HeldMemory, MemoryCap};
+pub use caps::{DeviceMemoryUsage, MemoryCap};
 
 use crate::action::Action;
 use crate::lease::Lease;
-use crate::member::Member;
-use crate::model::{Assignment, Intent, Key, MemberReport, Now, Observation, StopCause};
+use crate::member::Rank;
+use crate::model::{Assignment, Intent, Key, Now, Observation, RankReport, StopCause};
 use crate::outbox::Outbox;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Retired members that are remembered, so that a late word cannot start them anew. At 1,000 runs
 /// a second this is the last minute.
-const TOMBSTONES: usize = 65_536;
+const MAX_TOMBSTONES: usize = 65_536;
 
 /// What the coordinator wants of this node.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Desired {
+pub struct DesiredState {
     /// Everything, in place of changes.
     pub full: bool,
     /// New or changed.
@@ -43,7 +43,7 @@ pub struct StaleSession {
 /// The core of one agent.
 #[derive(Debug, Default)]
 pub struct Core {
-    members: BTreeMap<Key, Member>,
+    ranks: BTreeMap<Key, Rank>,
     wakes: BTreeSet<(u64, Key)>,
     fenced: BTreeSet<Key>,
     lease: Option<Lease>,
@@ -74,16 +74,16 @@ impl Core {
     ) -> Vec<Action> {
         let mut actions = Vec::new();
         let key = assignment.key;
-        let mut member = Member::new(assignment, now);
-        member.adopt(observation, cause, now, &mut actions);
-        self.insert(key, member);
-        self.outbox.changed(key);
-        self.settle(key, &mut actions);
+        let mut rank = Rank::new(assignment, now);
+        rank.adopt(observation, cause, now, &mut actions);
+        self.insert(key, rank);
+        self.outbox.mark_changed(key);
+        self.after_change(key, &mut actions);
         actions
     }
 
     /// A session was welcomed: Hello, sent at `hello_us`, asked for a lease as a heartbeat does.
-    pub fn welcomed(
+    pub fn on_welcome(
         &mut self,
         session_epoch: u64,
         lease_ms: u64,
@@ -100,7 +100,7 @@ impl Core {
     }
 
     /// The lease was renewed by a heartbeat sent at `sent_us`: it counts from the asking.
-    pub fn lease_renewed(&mut self, sent_us: u64) {
+    pub fn renew_lease(&mut self, sent_us: u64) {
         if let Some(lease) = &mut self.lease {
             let end_us = sent_us.saturating_add(lease.length_us);
             lease.end_us = lease.end_us.max(end_us);
@@ -129,13 +129,17 @@ impl Core {
     }
 
     /// Takes what the coordinator wants.
-    pub fn desired(&mut self, desired: Desired, now: Now) -> Result<Vec<Action>, StaleSession> {
+    pub fn apply_desired(
+        &mut self,
+        desired: DesiredState,
+        now: Now,
+    ) -> Result<Vec<Action>, StaleSession> {
         self.check_session(desired.session_epoch)?;
         let mut actions = Vec::new();
-        let mut named = BTreeSet::new();
+        let mut listed = BTreeSet::new();
         for key in desired.retire {
-            named.insert(key);
-            self.let_go(
+            listed.insert(key);
+            self.release(
                 key,
                 "the coordinator has recorded its end",
                 now,
@@ -143,42 +147,42 @@ impl Core {
             );
         }
         for assignment in desired.upsert {
-            named.insert(assignment.key);
+            listed.insert(assignment.key);
             self.upsert(assignment, now, &mut actions);
         }
         if desired.full {
             let orphans: Vec<Key> = self
-                .members
+                .ranks
                 .keys()
-                .filter(|key| !named.contains(key))
+                .filter(|key| !listed.contains(key))
                 .copied()
                 .collect();
             for key in orphans {
-                if let Some(member) = self.members.get_mut(&key) {
-                    member.retire = true;
-                    member.stop(
+                if let Some(rank) = self.ranks.get_mut(&key) {
+                    rank.retire = true;
+                    rank.stop(
                         StopCause::Orphan,
-                        member.assignment.grace_ms.saturating_mul(1000),
+                        rank.assignment.grace_ms.saturating_mul(1000),
                         now,
                         &mut actions,
                     );
                 }
-                self.settle(key, &mut actions);
+                self.after_change(key, &mut actions);
             }
         }
         Ok(actions)
     }
 
-    fn let_go(&mut self, key: Key, reason: &str, now: Now, actions: &mut Vec<Action>) {
-        if let Some(member) = self.members.get_mut(&key) {
-            member.retire = true;
+    fn release(&mut self, key: Key, reason: &str, now: Now, actions: &mut Vec<Action>) {
+        if let Some(rank) = self.ranks.get_mut(&key) {
+            rank.retire = true;
             let cause = StopCause::Desired {
                 reason: reason.to_owned(),
                 save_until_us: 0,
             };
-            let grace_us = member.assignment.grace_ms.saturating_mul(1000);
-            member.stop(cause, grace_us, now, actions);
-            self.settle(key, actions);
+            let grace_us = rank.assignment.grace_ms.saturating_mul(1000);
+            rank.stop(cause, grace_us, now, actions);
+            self.after_change(key, actions);
         }
     }
 
@@ -188,67 +192,67 @@ impl Core {
         if self.retired.contains(&key) {
             return;
         }
-        match self.members.get_mut(&key) {
-            Some(member) if assignment.epoch < member.assignment.epoch => return,
-            Some(member) => {
-                let is_granted_anew = member.assignment.epoch < assignment.epoch;
+        match self.ranks.get_mut(&key) {
+            Some(rank) if assignment.epoch < rank.assignment.epoch => return,
+            Some(rank) => {
+                let is_new_epoch = rank.assignment.epoch < assignment.epoch;
                 // What runs cannot change under it: of a known member only these words count.
-                member.assignment.epoch = assignment.epoch;
-                member.assignment.intent = assignment.intent;
-                member.assignment.stop_reason = assignment.stop_reason;
-                member.assignment.grace_ms = assignment.grace_ms;
-                member.assignment.stop_warning_ms = assignment.stop_warning_ms;
-                member.assignment.fence = assignment.fence;
-                let is_news = member.assignment.notice != assignment.notice;
-                member.assignment.notice = assignment.notice;
+                rank.assignment.epoch = assignment.epoch;
+                rank.assignment.intent = assignment.intent;
+                rank.assignment.stop_reason = assignment.stop_reason;
+                rank.assignment.grace_ms = assignment.grace_ms;
+                rank.assignment.stop_warning_ms = assignment.stop_warning_ms;
+                rank.assignment.fence = assignment.fence;
+                let notice_changed = rank.assignment.notice != assignment.notice;
+                rank.assignment.notice = assignment.notice;
                 // Before a stop that comes with it: the log is whole once the workload has ended.
-                if is_news && !member.assignment.notice.is_empty() && member.may_live() {
-                    actions.push(Action::Note(key));
+                if notice_changed && !rank.assignment.notice.is_empty() && rank.may_be_alive() {
+                    actions.push(Action::WriteNotice(key));
                 }
-                if member.dormant && member.assignment.intent == Intent::Run {
-                    member.dormant = false;
+                if rank.dormant && rank.assignment.intent == Intent::Run {
+                    rank.dormant = false;
                     // While no agent was there nothing of it could start, and it is not charged for that.
-                    member.assignment.taken_us = Some(now.boottime_us);
+                    rank.assignment.taken_us = Some(now.boottime_us);
                     actions.push(Action::Prepare(key));
                 }
                 // It asks about what it has not heard yet, or would not hear under an older epoch.
-                if member.ended() || is_granted_anew {
-                    self.outbox.changed(key);
+                if rank.ended() || is_new_epoch {
+                    self.outbox.mark_changed(key);
                 }
             }
             None => {
                 let taken_us = Some(now.boottime_us);
-                let member = Member::new(
+                let rank = Rank::new(
                     Assignment {
                         taken_us,
                         ..assignment
                     },
                     now,
                 );
-                if member.assignment.intent == Intent::Run {
+                if rank.assignment.intent == Intent::Run {
                     actions.push(Action::Prepare(key));
                 }
-                self.insert(key, member);
+                self.insert(key, rank);
             }
         }
-        if let Some(member) = self.members.get_mut(&key)
-            && member.told_to_stop()
+        if let Some(rank) = self.ranks.get_mut(&key)
+            && rank.is_stop_requested()
         {
-            let save_us = member.assignment.stop_warning_ms.saturating_mul(1000);
+            let save_us = rank.assignment.stop_warning_ms.saturating_mul(1000);
             let cause = StopCause::Desired {
-                reason: member.assignment.stop_reason.clone(),
+                reason: rank.assignment.stop_reason.clone(),
                 save_until_us: now.boottime_us.saturating_add(save_us),
             };
-            let grace_us = member.assignment.grace_ms.saturating_mul(1000);
-            if member.stop(cause, grace_us, now, actions) {
-                self.outbox.changed(key);
+            let grace_us = rank.assignment.grace_ms.saturating_mul(1000);
+            if rank.stop(cause, grace_us, now, actions) {
+                self.outbox.mark_changed(key);
             }
         }
-        self.settle(key, actions);
+        self.after_change(key, actions);
     }
 
-    fn insert(&mut self, key: Key, member: Member) {
-        self.members.insert(key, member);
+    fn insert(&mut self, key: Key, rank: Rank) {
+        self.ranks.insert(key, rank);
     }
 
     /// Takes what a runtime saw of one member.
@@ -256,33 +260,33 @@ impl Core {
         let mut actions = Vec::new();
         // First: what was prepared while the lease ended must not start after it.
         self.fence_when_due(now, &mut actions);
-        if let Some(member) = self.members.get_mut(&key) {
-            if member.observe(observation, now, &mut actions) {
-                self.outbox.changed(key);
+        if let Some(rank) = self.ranks.get_mut(&key) {
+            if rank.observe(observation, now, &mut actions) {
+                self.outbox.mark_changed(key);
             }
-            self.settle(key, &mut actions);
+            self.after_change(key, &mut actions);
         }
         actions
     }
 
     /// Takes a workload's word that all its work until `at_us` (wall clock) is saved.
-    pub fn checkpointed(&mut self, key: Key, at_us: u64, now: Now) -> Vec<Action> {
+    pub fn record_checkpoint(&mut self, key: Key, at_us: u64, now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
-        if let Some(member) = self.members.get_mut(&key) {
-            if member.checkpointed(at_us, now) {
-                self.outbox.changed(key);
+        if let Some(rank) = self.ranks.get_mut(&key) {
+            if rank.record_checkpoint(at_us, now) {
+                self.outbox.mark_changed(key);
             }
-            self.settle(key, &mut actions);
+            self.after_change(key, &mut actions);
         }
         actions
     }
 
     /// Takes the word of whoever asks a workload that serves: it answers there, or nowhere when empty.
-    pub fn answers_at(&mut self, key: Key, endpoint: String) {
-        if let Some(member) = self.members.get_mut(&key)
-            && member.answers_at(endpoint)
+    pub fn set_endpoint(&mut self, key: Key, endpoint: String) {
+        if let Some(rank) = self.ranks.get_mut(&key)
+            && rank.set_endpoint(endpoint)
         {
-            self.outbox.changed(key);
+            self.outbox.mark_changed(key);
         }
     }
 
@@ -293,34 +297,34 @@ impl Core {
             && due_us <= now.boottime_us
         {
             self.wakes.pop_first();
-            if let Some(member) = self.members.get_mut(&key) {
-                member.wake_us = None;
-                if member.tick(now, &mut actions) {
-                    self.outbox.changed(key);
+            if let Some(rank) = self.ranks.get_mut(&key) {
+                rank.wake_us = None;
+                if rank.tick(now, &mut actions) {
+                    self.outbox.mark_changed(key);
                 }
             }
-            self.settle(key, &mut actions);
+            self.after_change(key, &mut actions);
         }
         self.fence_when_due(now, &mut actions);
         actions
     }
 
     fn fence_when_due(&mut self, now: Now, actions: &mut Vec<Action>) {
-        let over = |lease: &Lease| lease.stop_at_us() <= now.boottime_us;
-        let Some(lease) = self.lease.filter(over) else {
+        let is_expiring = |lease: &Lease| lease.stop_at_us() <= now.boottime_us;
+        let Some(lease) = self.lease.filter(is_expiring) else {
             return;
         };
         // A fenced member must be gone before the lease's end: its grace may not pass that, and who is found late has
         // none.
         let grace_us = lease.kill_at_us().saturating_sub(now.boottime_us);
         for key in std::mem::take(&mut self.fenced) {
-            if let Some(member) = self.members.get_mut(&key) {
-                let grace_us = grace_us.min(member.assignment.grace_ms.saturating_mul(1000));
-                if member.stop(StopCause::Lease, grace_us, now, actions) {
-                    self.outbox.changed(key);
+            if let Some(rank) = self.ranks.get_mut(&key) {
+                let grace_us = grace_us.min(rank.assignment.grace_ms.saturating_mul(1000));
+                if rank.stop(StopCause::Lease, grace_us, now, actions) {
+                    self.outbox.mark_changed(key);
                 }
             }
-            self.settle(key, actions);
+            self.after_change(key, actions);
         }
     }
 
@@ -331,39 +335,39 @@ impl Core {
 
     /// When [`Core::tick`] or [`Core::next_report`] has something to do next.
     pub fn next_wake_us(&self) -> Option<u64> {
-        let member = self.wakes.first().map(|(due_us, _)| *due_us);
-        [member, self.fence_at_us(), self.outbox.next_wake_us()]
+        let rank = self.wakes.first().map(|(due_us, _)| *due_us);
+        [rank, self.fence_at_us(), self.outbox.next_wake_us()]
             .into_iter()
             .flatten()
             .min()
     }
 
     /// After a member changed: its deadline, its fence, and whether it can go.
-    fn settle(&mut self, key: Key, actions: &mut Vec<Action>) {
-        let Some(member) = self.members.get_mut(&key) else {
+    fn after_change(&mut self, key: Key, actions: &mut Vec<Action>) {
+        let Some(rank) = self.ranks.get_mut(&key) else {
             return;
         };
-        let wake_us = member.next_wake_us();
-        if wake_us != member.wake_us {
-            if let Some(old) = member.wake_us {
+        let wake_us = rank.next_wake_us();
+        if wake_us != rank.wake_us {
+            if let Some(old) = rank.wake_us {
                 self.wakes.remove(&(old, key));
             }
             if let Some(new) = wake_us {
                 self.wakes.insert((new, key));
             }
-            member.wake_us = wake_us;
+            rank.wake_us = wake_us;
         }
-        if member.ended() {
+        if rank.ended() {
             self.fenced.remove(&key);
-            if !std::mem::replace(&mut member.end_told, true) {
+            if !std::mem::replace(&mut rank.end_emitted, true) {
                 actions.push(Action::Ended(key));
             }
-            if member.retire {
+            if rank.retire {
                 self.retire(key, actions);
             }
-        } else if !member.assignment.fence {
+        } else if !rank.assignment.fence {
             self.fenced.remove(&key);
-        } else if !member.is_fenced() {
+        } else if !rank.is_fenced() {
             // Also one that is being stopped already, and one that is found after the lease: the next tick bounds
             // the grace of both.
             self.fenced.insert(key);
@@ -371,14 +375,14 @@ impl Core {
     }
 
     fn retire(&mut self, key: Key, actions: &mut Vec<Action>) {
-        if self.members.remove(&key).is_none() {
+        if self.ranks.remove(&key).is_none() {
             return;
         }
         self.outbox.forget(key);
         if self.retired.insert(key) {
             self.retired_order.push_back(key);
         }
-        while self.retired_order.len() > TOMBSTONES {
+        while self.retired_order.len() > MAX_TOMBSTONES {
             if let Some(oldest) = self.retired_order.pop_front() {
                 self.retired.remove(&oldest);
             }
@@ -387,49 +391,49 @@ impl Core {
     }
 
     /// The next batch of reports to send on the open session, if any is due.
-    pub fn next_report(&mut self, now: Now) -> Option<(u64, Vec<MemberReport>)> {
-        let members = &self.members;
+    pub fn next_report(&mut self, now: Now) -> Option<(u64, Vec<RankReport>)> {
+        let ranks = &self.ranks;
         self.outbox
-            .next(now.boottime_us, |key| members.get(&key).map(Member::report))
+            .next(now.boottime_us, |key| ranks.get(&key).map(Rank::report))
     }
 
     /// The coordinator has recorded a batch.
-    pub fn acknowledged(&mut self, sequence: u64) {
-        self.outbox.acknowledged(sequence);
+    pub fn acknowledge(&mut self, sequence: u64) {
+        self.outbox.acknowledge(sequence);
     }
 
     /// For Hello: the latest of every member. Ends are reported once more on the new session, so that
     /// they are acknowledged whatever became of the old one.
-    pub fn hello(&mut self) -> Vec<MemberReport> {
+    pub fn hello(&mut self) -> Vec<RankReport> {
         self.outbox.new_session();
-        for (key, member) in &self.members {
-            if member.ended() {
-                self.outbox.changed(*key);
+        for (key, rank) in &self.ranks {
+            if rank.ended() {
+                self.outbox.mark_changed(*key);
             }
         }
-        self.members.values().map(Member::report).collect()
+        self.ranks.values().map(Rank::report).collect()
     }
 
     /// What was asked for of a member.
     pub fn assignment(&self, key: Key) -> Option<&Assignment> {
-        self.members.get(&key).map(|member| &member.assignment)
+        self.ranks.get(&key).map(|rank| &rank.assignment)
     }
 
     /// Whether the core holds this member and it has ended.
     pub fn has_ended(&self, key: Key) -> bool {
-        self.members.get(&key).is_some_and(Member::ended)
+        self.ranks.get(&key).is_some_and(Rank::ended)
     }
 
     /// Members of which a process may live.
-    pub fn live(&self) -> usize {
-        self.members
+    pub fn live_count(&self) -> usize {
+        self.ranks
             .values()
-            .filter(|member| member.may_live())
+            .filter(|rank| rank.may_be_alive())
             .count()
     }
 
     /// Every member held.
     pub fn keys(&self) -> impl Iterator<Item = Key> + '_ {
-        self.members.keys().copied()
+        self.ranks.keys().copied()
     }
 }

@@ -1,10 +1,10 @@
 //! Stories of one node, told to the core step by step, and properties that hold in every story.
 
 use agent_core::{
-    Action, Assignment, Core, Desired, End, Exit, Intent, Key, Lease, MemberReport, Now,
-    Observation, Signal, StopCause, Warning, WarningSignal, Workload,
+    Action, Assignment, Core, DesiredState, End, Exit, Intent, Key, Lease, Now, Observation,
+    RankReport, Signal, StopCause, Warning, WarningSignal, Workload,
 };
-use platform_spec::MemberPhase;
+use platform_spec::RankPhase;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,11 +50,11 @@ fn assignment(run: u64) -> Assignment {
     }
 }
 
-fn wish(upsert: Vec<Assignment>) -> Desired {
-    Desired {
+fn desired_state(upsert: Vec<Assignment>) -> DesiredState {
+    DesiredState {
         upsert,
         session_epoch: 1,
-        ..Desired::default()
+        ..DesiredState::default()
     }
 }
 
@@ -85,10 +85,11 @@ fn signals(actions: &[Action]) -> Vec<Signal> {
 /// A core with one member that runs since `us`.
 fn running(assignment: Assignment, us: u64) -> Core {
     let mut core = Core::default();
-    core.welcomed(1, 20_000, us).unwrap();
+    core.on_welcome(1, 20_000, us).unwrap();
     let key = assignment.key;
     assert_eq!(
-        core.desired(wish(vec![assignment]), at(us)).unwrap(),
+        core.apply_desired(desired_state(vec![assignment]), at(us))
+            .unwrap(),
         vec![Action::Prepare(key)]
     );
     assert_eq!(
@@ -99,26 +100,26 @@ fn running(assignment: Assignment, us: u64) -> Core {
     core
 }
 
-fn report(core: &mut Core, us: u64) -> Option<MemberReport> {
+fn report(core: &mut Core, us: u64) -> Option<RankReport> {
     core.next_report(at(us))
-        .and_then(|(_, members)| members.into_iter().find(|report| report.key == key(1)))
+        .and_then(|(_, reports)| reports.into_iter().find(|report| report.key == key(1)))
 }
 
 #[test]
-fn a_warning_comes_once_that_long_before_the_limit_and_not_to_what_is_stopping() {
+fn warns_once_before_time_limit_unless_stopping() {
     let warned = |actions: &[Action]| {
         actions
             .iter()
             .filter(|action| matches!(action, Action::Warn { .. }))
             .count()
     };
-    let mut asked = assignment(1);
-    asked.workload.time_limit_ms = 60_000;
-    asked.workload.warning = Some(Warning {
+    let mut requested = assignment(1);
+    requested.workload.time_limit_ms = 60_000;
+    requested.workload.warning = Some(Warning {
         before_ms: 20_000,
         signal: WarningSignal::User2,
     });
-    let mut core = running(asked.clone(), SECOND);
+    let mut core = running(requested.clone(), SECOND);
     assert_eq!(core.next_wake_us(), Some(41 * SECOND));
     assert_eq!(core.tick(at(41 * SECOND - 1)), vec![]);
     assert_eq!(
@@ -135,16 +136,17 @@ fn a_warning_comes_once_that_long_before_the_limit_and_not_to_what_is_stopping()
     );
 
     // Told to stop before the warning was due: the stop is the last word.
-    let mut core = running(asked.clone(), SECOND);
-    let mut stop = asked.clone();
+    let mut core = running(requested.clone(), SECOND);
+    let mut stop = requested.clone();
     stop.intent = Intent::Stop;
-    core.desired(wish(vec![stop]), at(30 * SECOND)).unwrap();
+    core.apply_desired(desired_state(vec![stop]), at(30 * SECOND))
+        .unwrap();
     assert_eq!(warned(&core.tick(at(41 * SECOND))), 0);
 
     // Nobody asked, or there is no limit to warn of.
-    let mut silent = asked.clone();
+    let mut silent = requested.clone();
     silent.workload.warning = None;
-    let mut unlimited = asked;
+    let mut unlimited = requested;
     unlimited.workload.time_limit_ms = 0;
     for assignment in [silent, unlimited] {
         let mut core = running(assignment, SECOND);
@@ -153,95 +155,98 @@ fn a_warning_comes_once_that_long_before_the_limit_and_not_to_what_is_stopping()
 }
 
 #[test]
-fn a_run_is_prepared_started_reported_and_forgotten_only_when_told() {
+fn ended_rank_is_removed_only_when_retired() {
     let mut core = running(assignment(1), 10);
-    assert_eq!(report(&mut core, 11).unwrap().state, MemberPhase::Running);
+    assert_eq!(report(&mut core, 11).unwrap().state, RankPhase::Running);
     assert_eq!(
         core.observe(key(1), exited(3), at(20)),
         vec![Action::Ended(key(1))]
     );
     let ended = report(&mut core, 21).unwrap();
     assert_eq!(ended.end, Some(End::Exited { code: 3 }));
-    let retire = Desired {
+    let retire = DesiredState {
         retire: vec![key(1)],
         session_epoch: 1,
-        ..Desired::default()
+        ..DesiredState::default()
     };
     assert_eq!(
-        core.desired(retire, at(30)).unwrap(),
+        core.apply_desired(retire, at(30)).unwrap(),
         vec![Action::Retire(key(1))]
     );
     assert_eq!(core.keys().count(), 0);
 }
 
 #[test]
-fn asked_twice_it_starts_once_also_after_it_ended_and_was_retired() {
+fn duplicate_assignment_never_restarts_rank() {
     let mut core = running(assignment(1), 10);
     assert_eq!(
-        core.desired(wish(vec![assignment(1)]), at(11)).unwrap(),
+        core.apply_desired(desired_state(vec![assignment(1)]), at(11))
+            .unwrap(),
         vec![]
     );
     core.observe(key(1), exited(0), at(12));
     assert_eq!(
-        core.desired(wish(vec![assignment(1)]), at(13)).unwrap(),
+        core.apply_desired(desired_state(vec![assignment(1)]), at(13))
+            .unwrap(),
         vec![]
     );
-    let retire = Desired {
+    let retire = DesiredState {
         retire: vec![key(1)],
         session_epoch: 1,
-        ..Desired::default()
+        ..DesiredState::default()
     };
-    core.desired(retire, at(14)).unwrap();
+    core.apply_desired(retire, at(14)).unwrap();
     assert_eq!(
-        core.desired(wish(vec![assignment(1)]), at(15)).unwrap(),
+        core.apply_desired(desired_state(vec![assignment(1)]), at(15))
+            .unwrap(),
         vec![]
     );
 }
 
 #[test]
-fn an_end_is_reported_until_it_is_acknowledged_and_again_on_a_new_session() {
+fn end_is_resent_until_acknowledged_and_on_new_session() {
     let mut core = running(assignment(1), 10);
     core.observe(key(1), exited(0), at(12));
     let (first, _) = core.next_report(at(13)).unwrap();
     assert_eq!(core.next_report(at(14)), None);
-    let (again, members) = core.next_report(at(13 + 4 * SECOND)).unwrap();
+    let (again, reports) = core.next_report(at(13 + 4 * SECOND)).unwrap();
     assert_eq!(first, again);
-    assert_eq!(members[0].state, MemberPhase::Ended);
+    assert_eq!(reports[0].state, RankPhase::Ended);
     let held = core.hello();
-    assert_eq!(held[0].state, MemberPhase::Ended);
+    assert_eq!(held[0].state, RankPhase::Ended);
     let (sequence, _) = core.next_report(at(14 + 4 * SECOND)).unwrap();
-    core.acknowledged(sequence);
+    core.acknowledge(sequence);
     assert_eq!(core.next_report(at(100 * SECOND)), None);
 }
 
 #[test]
-fn checkpoints_are_told_of_at_once_then_half_a_minute_apart_and_with_every_other_report() {
+fn checkpoint_reports_are_rate_limited() {
     let mut core = running(assignment(1), 10);
     let (sequence, _) = core.next_report(at(11)).unwrap();
-    core.acknowledged(sequence);
-    let told = |core: &mut Core, saved_us: u64| {
-        core.checkpointed(key(1), saved_us, at(saved_us + 1));
-        let told = core.next_report(at(saved_us + 2));
-        told.map(|(sequence, members)| {
-            core.acknowledged(sequence);
-            members[0].checkpointed_us
+    core.acknowledge(sequence);
+    let batch = |core: &mut Core, saved_us: u64| {
+        core.record_checkpoint(key(1), saved_us, at(saved_us + 1));
+        let batch = core.next_report(at(saved_us + 2));
+        batch.map(|(sequence, reports)| {
+            core.acknowledge(sequence);
+            reports[0].checkpointed_us
         })
     };
-    assert_eq!(told(&mut core, 20), Some(Some(20)));
-    assert_eq!(told(&mut core, 10 * SECOND), None);
-    assert_eq!(told(&mut core, 31 * SECOND), Some(Some(31 * SECOND)));
-    assert_eq!(told(&mut core, 40 * SECOND), None);
+    assert_eq!(batch(&mut core, 20), Some(Some(20)));
+    assert_eq!(batch(&mut core, 10 * SECOND), None);
+    assert_eq!(batch(&mut core, 31 * SECOND), Some(Some(31 * SECOND)));
+    assert_eq!(batch(&mut core, 40 * SECOND), None);
     // One that an earlier journal tells of later changes nothing.
-    assert_eq!(told(&mut core, 30 * SECOND), None);
+    assert_eq!(batch(&mut core, 30 * SECOND), None);
     assert_eq!(core.hello()[0].checkpointed_us, Some(40 * SECOND));
     core.observe(key(1), exited(0), at(41 * SECOND));
     let ended = report(&mut core, 42 * SECOND).unwrap();
     assert_eq!(ended.checkpointed_us, Some(40 * SECOND));
     // What is yet to come is not saved.
     let mut core = running(assignment(1), 10);
-    core.checkpointed(key(1), 90 * SECOND, at(50));
+    core.record_checkpoint(key(1), 90 * SECOND, at(50));
     assert_eq!(core.hello()[0].checkpointed_us, Some(50));
-    core.checkpointed(key(7), 1, at(50));
+    core.record_checkpoint(key(7), 1, at(50));
 }
 
 /// The same before it had to stop.
@@ -254,24 +259,26 @@ fn before_stop(stopping: &Assignment) -> Assignment {
 }
 
 /// A run that asked for a warning, and has to give way now: a minute to save, then ten seconds of grace.
-fn giving_way() -> Assignment {
-    let mut asked = assignment(1);
-    asked.workload.warning = Some(Warning {
+fn preempted() -> Assignment {
+    let mut requested = assignment(1);
+    requested.workload.warning = Some(Warning {
         before_ms: 60_000,
         signal: WarningSignal::User2,
     });
-    asked.intent = Intent::Stop;
-    asked.stop_warning_ms = 60_000;
-    asked
+    requested.intent = Intent::Stop;
+    requested.stop_warning_ms = 60_000;
+    requested
 }
 
 #[test]
-fn who_gives_way_is_told_to_save_first_then_to_end_and_killed_last() {
-    let mut core = running(before_stop(&giving_way()), 0);
-    let actions = core.desired(wish(vec![giving_way()]), at(SECOND)).unwrap();
+fn preemption_sends_warning_then_sigterm_then_sigkill() {
+    let mut core = running(before_stop(&preempted()), 0);
+    let actions = core
+        .apply_desired(desired_state(vec![preempted()]), at(SECOND))
+        .unwrap();
     assert_eq!(signals(&actions), [Signal::Warn(WarningSignal::User2)]);
     // Told again, as with every session.
-    let actions = core.desired(wish(vec![giving_way()]), at(30 * SECOND));
+    let actions = core.apply_desired(desired_state(vec![preempted()]), at(30 * SECOND));
     assert_eq!(signals(&actions.unwrap()), []);
     for (seconds, sent) in [
         (60, vec![]),
@@ -288,17 +295,17 @@ fn who_gives_way_is_told_to_save_first_then_to_end_and_killed_last() {
 }
 
 #[test]
-fn who_has_saved_or_is_not_wanted_any_more_is_told_to_end_at_once() {
+fn checkpoint_or_cancellation_sends_sigterm_immediately() {
     let stopping = || {
-        let mut core = running(before_stop(&giving_way()), 0);
-        core.desired(wish(vec![giving_way()]), at(10 * SECOND))
+        let mut core = running(before_stop(&preempted()), 0);
+        core.apply_desired(desired_state(vec![preempted()]), at(10 * SECOND))
             .unwrap();
         core
     };
     let mut saved = stopping();
-    saved.checkpointed(key(1), 9 * SECOND, at(11 * SECOND));
+    saved.record_checkpoint(key(1), 9 * SECOND, at(11 * SECOND));
     assert_eq!(signals(&saved.tick(at(11 * SECOND))), [], "that was before");
-    saved.checkpointed(key(1), 12 * SECOND, at(12 * SECOND));
+    saved.record_checkpoint(key(1), 12 * SECOND, at(12 * SECOND));
     assert_eq!(saved.next_wake_us(), Some(12 * SECOND));
     let actions = saved.tick(at(12 * SECOND));
     assert_eq!(signals(&actions), [Signal::Terminate]);
@@ -307,31 +314,33 @@ fn who_has_saved_or_is_not_wanted_any_more_is_told_to_end_at_once() {
     };
     // The next agent knows that it has had its time.
     let mut next = Core::new(1, None);
-    let asked = before_stop(&giving_way());
-    let (seen, cause) = (Some(started(0)), Some(cause.clone()));
-    let actions = next.adopt(asked, seen, cause, at(14 * SECOND));
+    let requested = before_stop(&preempted());
+    let (observation, cause) = (Some(started(0)), Some(cause.clone()));
+    let actions = next.adopt(requested, observation, cause, at(14 * SECOND));
     assert_eq!(signals(&actions), [Signal::Terminate]);
     assert_eq!(signals(&saved.tick(at(22 * SECOND))), [Signal::Kill]);
 
     let mut cancelled = stopping();
-    let mut word = giving_way();
-    word.stop_warning_ms = 0;
-    let actions = cancelled.desired(wish(vec![word]), at(13 * SECOND));
+    let mut cancellation = preempted();
+    cancellation.stop_warning_ms = 0;
+    let actions = cancelled.apply_desired(desired_state(vec![cancellation]), at(13 * SECOND));
     assert_eq!(signals(&actions.unwrap()), [Signal::Terminate]);
 }
 
 #[test]
-fn an_agent_that_starts_anew_neither_forgets_the_stop_nor_grants_more_time() {
-    let mut core = running(before_stop(&giving_way()), 0);
-    let actions = core.desired(wish(vec![giving_way()]), at(SECOND)).unwrap();
+fn agent_restart_preserves_stop_and_save_deadline() {
+    let mut core = running(before_stop(&preempted()), 0);
+    let actions = core
+        .apply_desired(desired_state(vec![preempted()]), at(SECOND))
+        .unwrap();
     let [Action::Signal { cause, .. }] = actions.as_slice() else {
         panic!("{actions:?}");
     };
-    let adopted = |seen, seconds: u64| {
+    let adopted = |observation, seconds: u64| {
         let mut next = Core::new(1, None);
         let now = at(seconds * SECOND);
-        let asked = before_stop(&giving_way());
-        let actions = next.adopt(asked, Some(seen), Some(cause.clone()), now);
+        let requested = before_stop(&preempted());
+        let actions = next.adopt(requested, Some(observation), Some(cause.clone()), now);
         (next, signals(&actions))
     };
     let (mut saved, _) = adopted(exited(0), 2);
@@ -340,7 +349,7 @@ fn an_agent_that_starts_anew_neither_forgets_the_stop_nor_grants_more_time() {
     let (mut saving, sent) = adopted(started(0), 40);
     assert_eq!(sent, [Signal::Warn(WarningSignal::User2)]);
     saving
-        .desired(wish(vec![giving_way()]), at(41 * SECOND))
+        .apply_desired(desired_state(vec![preempted()]), at(41 * SECOND))
         .unwrap();
     assert_eq!(signals(&saving.tick(at(61 * SECOND))), [Signal::Terminate]);
     let (_, sent) = adopted(started(0), 62);
@@ -348,54 +357,58 @@ fn an_agent_that_starts_anew_neither_forgets_the_stop_nor_grants_more_time() {
 }
 
 #[test]
-fn who_is_left_to_save_still_has_no_more_than_its_time_limit() {
-    let mut limited = giving_way();
+fn time_limit_caps_time_to_save() {
+    let mut limited = preempted();
     limited.workload.time_limit_ms = 30_000;
     let mut core = running(before_stop(&limited), 0);
-    core.desired(wish(vec![limited]), at(20 * SECOND)).unwrap();
+    core.apply_desired(desired_state(vec![limited]), at(20 * SECOND))
+        .unwrap();
     assert_eq!(signals(&core.tick(at(30 * SECOND))), [Signal::Terminate]);
     assert_eq!(signals(&core.tick(at(40 * SECOND))), [Signal::Kill]);
 }
 
 #[test]
-fn states_between_two_batches_coalesce_into_the_last() {
+fn states_between_batches_coalesce() {
     let mut core = running(assignment(1), 10);
     core.observe(key(1), exited(0), at(12));
-    let (_, members) = core.next_report(at(13)).unwrap();
-    assert_eq!(members.len(), 1);
-    assert_eq!(members[0].state, MemberPhase::Ended);
+    let (_, reports) = core.next_report(at(13)).unwrap();
+    assert_eq!(reports.len(), 1);
+    assert_eq!(reports[0].state, RankPhase::Ended);
 }
 
 #[test]
-fn a_notice_is_written_once_for_each_new_one_and_before_the_stop_that_comes_with_it() {
-    let told = |notice: &str, intent| Assignment {
+fn notice_is_written_once_and_before_stop() {
+    let with_notice = |notice: &str, intent| Assignment {
         notice: notice.to_owned(),
         intent,
         ..assignment(1)
     };
     let mut core = running(assignment(1), 10);
-    let note = || vec![Action::Note(key(1))];
+    let note = || vec![Action::WriteNotice(key(1))];
     for (notice, expected) in [
         ("it idles", note()),
         ("it idles", vec![]),
         ("", vec![]),
         ("it idles", note()),
     ] {
-        let wish = wish(vec![told(notice, Intent::Run)]);
-        assert_eq!(core.desired(wish, at(SECOND)).unwrap(), expected);
+        let desired_state = desired_state(vec![with_notice(notice, Intent::Run)]);
+        assert_eq!(
+            core.apply_desired(desired_state, at(SECOND)).unwrap(),
+            expected
+        );
     }
-    let stop = wish(vec![told("it is stopped", Intent::Stop)]);
-    let actions = core.desired(stop, at(SECOND)).unwrap();
-    assert_eq!(actions[0], Action::Note(key(1)));
+    let stop = desired_state(vec![with_notice("it is stopped", Intent::Stop)]);
+    let actions = core.apply_desired(stop, at(SECOND)).unwrap();
+    assert_eq!(actions[0], Action::WriteNotice(key(1)));
     assert_eq!(signals(&actions), vec![Signal::Terminate]);
     // The log of what has ended is stored already.
     core.observe(key(1), exited(0), at(2 * SECOND));
-    let late = wish(vec![told("too late", Intent::Stop)]);
-    assert_eq!(core.desired(late, at(2 * SECOND)).unwrap(), vec![]);
+    let late = desired_state(vec![with_notice("too late", Intent::Stop)]);
+    assert_eq!(core.apply_desired(late, at(2 * SECOND)).unwrap(), vec![]);
 }
 
 #[test]
-fn a_stop_asks_first_and_kills_after_the_grace() {
+fn stop_sends_sigterm_then_sigkill_after_grace_period() {
     let mut core = running(assignment(1), 10);
     let stop = Assignment {
         intent: Intent::Stop,
@@ -403,10 +416,14 @@ fn a_stop_asks_first_and_kills_after_the_grace() {
         grace_ms: 2000,
         ..assignment(1)
     };
-    let actions = core.desired(wish(vec![stop.clone()]), at(SECOND)).unwrap();
+    let actions = core
+        .apply_desired(desired_state(vec![stop.clone()]), at(SECOND))
+        .unwrap();
     assert_eq!(signals(&actions), vec![Signal::Terminate]);
     // Said again, it is not signalled again.
-    let actions = core.desired(wish(vec![stop]), at(SECOND + 1)).unwrap();
+    let actions = core
+        .apply_desired(desired_state(vec![stop]), at(SECOND + 1))
+        .unwrap();
     assert_eq!(signals(&actions), vec![]);
     assert_eq!(core.next_wake_us(), Some(3 * SECOND));
     assert_eq!(signals(&core.tick(at(3 * SECOND))), vec![Signal::Kill]);
@@ -424,7 +441,7 @@ fn a_stop_asks_first_and_kills_after_the_grace() {
 }
 
 #[test]
-fn who_outlives_sigkill_for_two_minutes_is_examined_and_may_be_given_up() {
+fn checks_for_hang_two_minutes_after_sigkill() {
     let mut core = running(assignment(1), 10);
     let stop = Assignment {
         intent: Intent::Stop,
@@ -432,12 +449,14 @@ fn who_outlives_sigkill_for_two_minutes_is_examined_and_may_be_given_up() {
         grace_ms: 0,
         ..assignment(1)
     };
-    let actions = core.desired(wish(vec![stop]), at(SECOND)).unwrap();
+    let actions = core
+        .apply_desired(desired_state(vec![stop]), at(SECOND))
+        .unwrap();
     assert_eq!(signals(&actions), [Signal::Kill]);
     let mut examined_at = Vec::new();
     for seconds in 2..=130 {
         let actions = core.tick(at(seconds * SECOND));
-        if actions.contains(&Action::Examine(key(1))) {
+        if actions.contains(&Action::CheckHung(key(1))) {
             assert_eq!(signals(&actions), [Signal::Kill], "it may yet help");
             examined_at.push(seconds);
         }
@@ -457,24 +476,31 @@ fn who_outlives_sigkill_for_two_minutes_is_examined_and_may_be_given_up() {
 }
 
 #[test]
-fn a_stop_during_preparation_ends_it_and_during_a_start_waits_for_the_process() {
+fn stop_cancels_preparation_but_waits_for_pending_start() {
     let stop = Assignment {
         intent: Intent::Stop,
         ..assignment(1)
     };
     let mut core = Core::default();
-    core.desired(wish(vec![assignment(1)]), at(1)).unwrap();
+    core.apply_desired(desired_state(vec![assignment(1)]), at(1))
+        .unwrap();
     assert_eq!(
-        core.desired(wish(vec![stop.clone()]), at(2)).unwrap(),
+        core.apply_desired(desired_state(vec![stop.clone()]), at(2))
+            .unwrap(),
         vec![Action::CancelPreparation(key(1)), Action::Ended(key(1))]
     );
     // The preparation's late answer starts nothing.
     assert_eq!(core.observe(key(1), Observation::Prepared, at(3)), vec![]);
 
     let mut core = Core::default();
-    core.desired(wish(vec![assignment(1)]), at(1)).unwrap();
+    core.apply_desired(desired_state(vec![assignment(1)]), at(1))
+        .unwrap();
     core.observe(key(1), Observation::Prepared, at(2));
-    assert_eq!(core.desired(wish(vec![stop]), at(3)).unwrap(), vec![]);
+    assert_eq!(
+        core.apply_desired(desired_state(vec![stop]), at(3))
+            .unwrap(),
+        vec![]
+    );
     assert_eq!(
         signals(&core.observe(key(1), started(4), at(4))),
         vec![Signal::Terminate]
@@ -482,7 +508,7 @@ fn a_stop_during_preparation_ends_it_and_during_a_start_waits_for_the_process() 
 }
 
 #[test]
-fn a_time_limit_counts_from_the_start_also_for_an_adopted_run() {
+fn time_limit_counts_from_original_start_after_adoption() {
     let mut limited = assignment(1);
     limited.workload.time_limit_ms = 5_000;
     let mut core = Core::new(1, None);
@@ -499,7 +525,7 @@ fn a_time_limit_counts_from_the_start_also_for_an_adopted_run() {
 }
 
 #[test]
-fn before_the_lease_ends_fenced_members_stop_and_kept_ones_go_on() {
+fn only_fenced_ranks_stop_before_lease_expiry() {
     let mut core = running(
         Assignment {
             fence: true,
@@ -507,7 +533,8 @@ fn before_the_lease_ends_fenced_members_stop_and_kept_ones_go_on() {
         },
         0,
     );
-    core.desired(wish(vec![assignment(2)]), at(1)).unwrap();
+    core.apply_desired(desired_state(vec![assignment(2)]), at(1))
+        .unwrap();
     core.observe(key(2), Observation::Prepared, at(1));
     core.observe(key(2), started(1), at(1));
     // A lease of 20 s, asked for at 0, with a margin of 5 s.
@@ -529,7 +556,7 @@ fn before_the_lease_ends_fenced_members_stop_and_kept_ones_go_on() {
 }
 
 #[test]
-fn a_renewal_counts_from_the_asking_and_never_shortens_the_lease() {
+fn renewal_counts_from_request_and_never_shortens_lease() {
     let mut core = running(
         Assignment {
             fence: true,
@@ -537,8 +564,8 @@ fn a_renewal_counts_from_the_asking_and_never_shortens_the_lease() {
         },
         0,
     );
-    core.lease_renewed(10 * SECOND);
-    core.lease_renewed(5 * SECOND);
+    core.renew_lease(10 * SECOND);
+    core.renew_lease(5 * SECOND);
     assert_eq!(core.tick(at(24 * SECOND)), vec![]);
     assert_eq!(
         signals(&core.tick(at(25 * SECOND))),
@@ -547,18 +574,18 @@ fn a_renewal_counts_from_the_asking_and_never_shortens_the_lease() {
 }
 
 #[test]
-fn a_coordinator_with_a_shorter_lease_shortens_it() {
+fn new_session_can_shorten_lease() {
     let fenced = Assignment {
         fence: true,
         ..assignment(1)
     };
     let mut core = running(fenced, 0);
-    core.welcomed(2, 4_000, SECOND).unwrap();
+    core.on_welcome(2, 4_000, SECOND).unwrap();
     assert_eq!(signals(&core.tick(at(4 * SECOND))), vec![Signal::Terminate]);
 }
 
 #[test]
-fn a_lease_that_ended_while_the_agent_was_dead_fences_at_once() {
+fn lease_expired_during_downtime_fences_immediately() {
     let mut core = Core::new(1, Some(Lease::from((20 * SECOND, 30 * SECOND))));
     let fenced = Assignment {
         fence: true,
@@ -570,7 +597,7 @@ fn a_lease_that_ended_while_the_agent_was_dead_fences_at_once() {
 }
 
 #[test]
-fn a_stop_that_had_begun_gets_no_new_grace_past_the_lease_from_an_agent_that_starts_again() {
+fn agent_restart_does_not_extend_grace_past_lease() {
     // It ends at 30 s; what is fenced is asked to end at 25 s, and killed at 27.5 s.
     let lease = Lease::from((20 * SECOND, 30 * SECOND));
     let stopping = Assignment {
@@ -582,15 +609,15 @@ fn a_stop_that_had_begun_gets_no_new_grace_past_the_lease_from_an_agent_that_sta
         reason: "cancelled".to_owned(),
         save_until_us: 0,
     };
-    for (starts_again, killed_at) in [(24, 27_500_000), (26, 27_500_000), (40, 40 * SECOND)] {
+    for (restart_s, killed_at) in [(24, 27_500_000), (26, 27_500_000), (40, 40 * SECOND)] {
         let mut core = Core::new(1, Some(lease));
-        let now = at(starts_again * SECOND);
+        let now = at(restart_s * SECOND);
         let mut actions = core.adopt(stopping.clone(), Some(started(SECOND)), Some(cause()), now);
-        let mut looked_at = now.boottime_us;
+        let mut tick_us = now.boottime_us;
         while !signals(&actions).contains(&Signal::Kill) {
-            looked_at = looked_at.max(core.next_wake_us().unwrap());
-            assert!(looked_at <= killed_at, "started again at {starts_again} s");
-            actions = core.tick(at(looked_at));
+            tick_us = tick_us.max(core.next_wake_us().unwrap());
+            assert!(tick_us <= killed_at, "started again at {restart_s} s");
+            actions = core.tick(at(tick_us));
         }
         core.observe(key(1), exited(0), at(killed_at));
         let ended = report(&mut core, killed_at + SECOND).unwrap();
@@ -599,14 +626,15 @@ fn a_stop_that_had_begun_gets_no_new_grace_past_the_lease_from_an_agent_that_sta
 }
 
 #[test]
-fn what_is_ready_only_after_the_lease_never_starts() {
+fn rank_prepared_after_lease_expiry_never_starts() {
     let fenced = Assignment {
         fence: true,
         ..assignment(1)
     };
     let mut core = Core::default();
-    core.welcomed(1, 20_000, 0).unwrap();
-    core.desired(wish(vec![fenced]), at(1)).unwrap();
+    core.on_welcome(1, 20_000, 0).unwrap();
+    core.apply_desired(desired_state(vec![fenced]), at(1))
+        .unwrap();
     // The agent was at a standstill: this is the first that it hears.
     let actions = core.observe(key(1), Observation::Prepared, at(60 * SECOND));
     assert!(!actions.contains(&Action::Start(key(1))), "{actions:?}");
@@ -615,7 +643,7 @@ fn what_is_ready_only_after_the_lease_never_starts() {
 }
 
 #[test]
-fn what_the_watchdog_ended_is_fenced_and_a_stop_that_had_begun_keeps_its_cause() {
+fn watchdog_kill_reports_fenced_unless_already_stopping() {
     let fenced = || Observation::Ended {
         exit: Exit::Fenced,
         at: at(4),
@@ -629,16 +657,18 @@ fn what_the_watchdog_ended_is_fenced_and_a_stop_that_had_begun_keeps_its_cause()
         intent: Intent::Stop,
         ..assignment(1)
     };
-    core.desired(wish(vec![stop]), at(1)).unwrap();
+    core.apply_desired(desired_state(vec![stop]), at(1))
+        .unwrap();
     core.observe(key(1), fenced(), at(5));
     assert_eq!(report(&mut core, 6).unwrap().end, Some(End::Stopped));
 }
 
 #[test]
-fn a_launch_failure_says_whose_fault_it_was() {
+fn launch_failure_reports_whether_node_is_at_fault() {
     for node_fault in [true, false] {
         let mut core = Core::default();
-        core.desired(wish(vec![assignment(1)]), at(1)).unwrap();
+        core.apply_desired(desired_state(vec![assignment(1)]), at(1))
+            .unwrap();
         let failed = Observation::LaunchFailed {
             message: "disk full".into(),
             node_fault,
@@ -651,29 +681,36 @@ fn a_launch_failure_says_whose_fault_it_was() {
 }
 
 #[test]
-fn older_epochs_and_older_coordinators_change_nothing() {
+fn ignores_stale_epochs_and_sessions() {
     let mut core = running(assignment(1), 10);
     let old = Assignment {
         epoch: 4,
         intent: Intent::Stop,
         ..assignment(1)
     };
-    assert_eq!(core.desired(wish(vec![old]), at(11)).unwrap(), vec![]);
-    core.welcomed(7, 20_000, 12).unwrap();
-    assert!(core.desired(wish(vec![assignment(2)]), at(13)).is_err());
-    assert!(core.welcomed(6, 20_000, 14).is_err());
+    assert_eq!(
+        core.apply_desired(desired_state(vec![old]), at(11))
+            .unwrap(),
+        vec![]
+    );
+    core.on_welcome(7, 20_000, 12).unwrap();
+    assert!(
+        core.apply_desired(desired_state(vec![assignment(2)]), at(13))
+            .is_err()
+    );
+    assert!(core.on_welcome(6, 20_000, 14).is_err());
     assert_eq!(core.keys().count(), 1);
 }
 
 #[test]
-fn what_a_full_wish_does_not_name_is_stopped_and_then_forgotten() {
+fn rank_missing_from_full_snapshot_is_stopped_and_retired() {
     let mut core = running(assignment(1), 10);
-    let full = Desired {
+    let full = DesiredState {
         full: true,
         session_epoch: 1,
-        ..Desired::default()
+        ..DesiredState::default()
     };
-    let actions = core.desired(full, at(11)).unwrap();
+    let actions = core.apply_desired(full, at(11)).unwrap();
     assert_eq!(signals(&actions), vec![Signal::Terminate]);
     assert_eq!(
         core.observe(key(1), exited(0), at(12)),
@@ -682,18 +719,19 @@ fn what_a_full_wish_does_not_name_is_stopped_and_then_forgotten() {
 }
 
 #[test]
-fn an_adopted_member_that_never_started_waits_for_the_word() {
+fn adopted_unstarted_rank_waits_for_assignment() {
     let mut core = Core::new(1, None);
     assert_eq!(core.adopt(assignment(1), None, None, at(1)), vec![]);
-    assert_eq!(core.hello()[0].state, MemberPhase::Assigned);
+    assert_eq!(core.hello()[0].state, RankPhase::Assigned);
     assert_eq!(
-        core.desired(wish(vec![assignment(1)]), at(2)).unwrap(),
+        core.apply_desired(desired_state(vec![assignment(1)]), at(2))
+            .unwrap(),
         vec![Action::Prepare(key(1))]
     );
 }
 
 #[test]
-fn it_says_how_long_it_held_a_member_whatever_was_between_its_end_and_the_telling() {
+fn held_time_excludes_reporting_delay() {
     let mut core = running(assignment(1), 0);
     core.observe(key(1), exited(0), at(9_000));
     assert_eq!(report(&mut core, 9_000).unwrap().held_us, Some(9));
@@ -714,7 +752,8 @@ fn it_says_how_long_it_held_a_member_whatever_was_between_its_end_and_the_tellin
         ..assignment(1)
     };
     core.adopt(recorded, None, None, at(900));
-    core.desired(wish(vec![assignment(1)]), at(1_000)).unwrap();
+    core.apply_desired(desired_state(vec![assignment(1)]), at(1_000))
+        .unwrap();
     core.observe(key(1), Observation::Prepared, at(1_001));
     core.observe(key(1), started(1_002), at(1_002));
     let ended = Observation::Ended {
@@ -726,7 +765,7 @@ fn it_says_how_long_it_held_a_member_whatever_was_between_its_end_and_the_tellin
 }
 
 #[test]
-fn a_stop_begun_by_the_agent_before_is_told_as_a_stop() {
+fn stop_begun_before_agent_restart_is_reported_as_stop() {
     let mut core = Core::new(1, None);
     let cause = StopCause::Desired {
         reason: "cancelled".into(),
@@ -742,7 +781,7 @@ fn a_stop_begun_by_the_agent_before_is_told_as_a_stop() {
 
 #[derive(Debug, Clone)]
 enum Step {
-    Want {
+    Assign {
         run: u64,
         epoch: u64,
         stop: bool,
@@ -750,8 +789,8 @@ enum Step {
     },
     Retire(u64),
     Full(Vec<u64>),
-    See(u64, u8),
-    Pass(u64),
+    Observe(u64, u8),
+    Advance(u64),
     Renew,
     NewSession,
     TakeReport,
@@ -762,11 +801,11 @@ fn step() -> impl Strategy<Value = Step> {
     let run = 1..4_u64;
     prop_oneof![
         4 => (run.clone(), 1..4_u64, any::<bool>(), any::<bool>())
-            .prop_map(|(run, epoch, stop, fence)| Step::Want { run, epoch, stop, fence }),
+            .prop_map(|(run, epoch, stop, fence)| Step::Assign { run, epoch, stop, fence }),
         1 => run.clone().prop_map(Step::Retire),
         1 => proptest::collection::vec(1..4_u64, 0..3).prop_map(Step::Full),
-        6 => (run, 0..5_u8).prop_map(|(run, what)| Step::See(run, what)),
-        2 => (0..8 * SECOND).prop_map(Step::Pass),
+        6 => (run, 0..5_u8).prop_map(|(run, what)| Step::Observe(run, what)),
+        2 => (0..8 * SECOND).prop_map(Step::Advance),
         1 => Just(Step::Renew),
         1 => Just(Step::NewSession),
         2 => Just(Step::TakeReport),
@@ -778,21 +817,21 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn in_every_story_starts_are_single_ends_final_and_said_and_retirements_after_ends(
+    fn lifecycle_invariants_hold_for_any_event_sequence(
         steps in proptest::collection::vec(step(), 1..80)
     ) {
         let mut core = Core::default();
         let mut now = SECOND;
-        core.welcomed(1, 20_000, now).unwrap();
+        core.on_welcome(1, 20_000, now).unwrap();
         // The world: what was started and may live, and what the coordinator has heard of.
         let mut starts: BTreeMap<Key, u32> = BTreeMap::new();
         let mut alive: BTreeSet<Key> = BTreeSet::new();
         let mut ended: BTreeMap<Key, End> = BTreeMap::new();
-        let mut flying: BTreeMap<u64, Vec<MemberReport>> = BTreeMap::new();
+        let mut in_flight: BTreeMap<u64, Vec<RankReport>> = BTreeMap::new();
         for step in steps {
-            let mut told_ended = BTreeSet::new();
+            let mut end_emitted = BTreeSet::new();
             let actions = match step {
-                Step::Want { run, epoch, stop, fence } => {
+                Step::Assign { run, epoch, stop, fence } => {
                     let wanted = Assignment {
                         epoch,
                         fence,
@@ -800,7 +839,7 @@ proptest! {
                         ..assignment(run)
                     };
                     let before = core.assignment(key(run)).map(|held| held.epoch);
-                    let actions = core.desired(wish(vec![wanted]), at(now)).unwrap();
+                    let actions = core.apply_desired(desired_state(vec![wanted]), at(now)).unwrap();
                     if before.is_some_and(|before| epoch < before) {
                         prop_assert!(actions.is_empty(), "a stale epoch acted");
                         prop_assert_eq!(core.assignment(key(run)).map(|held| held.epoch), before);
@@ -808,13 +847,13 @@ proptest! {
                     actions
                 }
                 Step::Retire(run) => core
-                    .desired(Desired { retire: vec![key(run)], session_epoch: 1, ..Desired::default() }, at(now))
+                    .apply_desired(DesiredState { retire: vec![key(run)], session_epoch: 1, ..DesiredState::default() }, at(now))
                     .unwrap(),
                 Step::Full(runs) => {
                     let upsert = runs.into_iter().map(|run| Assignment { epoch: 3, ..assignment(run) }).collect();
-                    core.desired(Desired { full: true, upsert, session_epoch: 1, ..Desired::default() }, at(now)).unwrap()
+                    core.apply_desired(DesiredState { full: true, upsert, session_epoch: 1, ..DesiredState::default() }, at(now)).unwrap()
                 }
-                Step::See(run, what) => {
+                Step::Observe(run, what) => {
                     let key = key(run);
                     let observation = match what {
                         0 => Observation::Prepared,
@@ -827,16 +866,16 @@ proptest! {
                     };
                     core.observe(key, observation, at(now))
                 }
-                Step::Pass(us) => {
+                Step::Advance(us) => {
                     now += us;
                     core.tick(at(now))
                 }
                 Step::Renew => {
-                    core.lease_renewed(now);
+                    core.renew_lease(now);
                     Vec::new()
                 }
                 Step::NewSession => {
-                    flying.clear();
+                    in_flight.clear();
                     for report in core.hello() {
                         if let Some(end) = &report.end {
                             ended.insert(report.key, end.clone());
@@ -845,21 +884,21 @@ proptest! {
                     Vec::new()
                 }
                 Step::TakeReport => {
-                    if let Some((sequence, members)) = core.next_report(at(now)) {
-                        for report in &members {
+                    if let Some((sequence, reports)) = core.next_report(at(now)) {
+                        for report in &reports {
                             let before = ended.get(&report.key);
                             prop_assert!(before.is_none() || before == report.end.as_ref(), "an end changed");
                             if let Some(end) = &report.end {
                                 ended.insert(report.key, end.clone());
                             }
                         }
-                        flying.insert(sequence, members);
+                        in_flight.insert(sequence, reports);
                     }
                     Vec::new()
                 }
                 Step::Acknowledge => {
-                    if let Some((sequence, _)) = flying.pop_first() {
-                        core.acknowledged(sequence);
+                    if let Some((sequence, _)) = in_flight.pop_first() {
+                        core.acknowledge(sequence);
                     }
                     Vec::new()
                 }
@@ -875,7 +914,7 @@ proptest! {
                         prop_assert!(!alive.contains(&key), "retired while it may live");
                     }
                     Action::Ended(key) => {
-                        prop_assert!(told_ended.insert(key));
+                        prop_assert!(end_emitted.insert(key));
                         prop_assert!(!alive.contains(&key), "ended while it may live");
                     }
                     _ => {}
@@ -889,11 +928,11 @@ proptest! {
             core.observe(key, exited(0), at(now));
         }
         let held: Vec<Key> = core.hello().iter().filter(|report| report.end.is_some()).map(|report| report.key).collect();
-        let mut said = BTreeSet::new();
-        while let Some((sequence, members)) = core.next_report(at(now)) {
-            said.extend(members.iter().map(|report| report.key));
-            core.acknowledged(sequence);
+        let mut reported = BTreeSet::new();
+        while let Some((sequence, reports)) = core.next_report(at(now)) {
+            reported.extend(reports.iter().map(|report| report.key));
+            core.acknowledge(sequence);
         }
-        prop_assert!(held.iter().all(|key| said.contains(key)), "an end was never said");
+        prop_assert!(held.iter().all(|key| reported.contains(key)), "an end was never said");
     }
 }

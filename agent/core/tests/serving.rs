@@ -1,14 +1,14 @@
 //! Where a workload that serves is to be asked, from its first good answer to its end.
 
 use agent_core::{
-    Action, Assignment, Core, Desired, Exit, Intent, Key, Now, Observation, Signal, StopCause,
+    Action, Assignment, Core, DesiredState, Exit, Intent, Key, Now, Observation, Signal, StopCause,
     Workload,
 };
-use platform_spec::MemberPhase;
+use platform_spec::RankPhase;
 use proptest::prelude::*;
 
 const SECOND: u64 = 1_000_000;
-const PLACE: &str = "unix:/run/one";
+const ENDPOINT: &str = "unix:/run/one";
 const KEY: Key = Key {
     run: 1,
     attempt: 1,
@@ -48,11 +48,11 @@ fn assignment() -> Assignment {
     }
 }
 
-fn wish(assignment: Assignment) -> Desired {
-    Desired {
+fn desired_state(assignment: Assignment) -> DesiredState {
+    DesiredState {
         upsert: vec![assignment],
         session_epoch: 1,
-        ..Desired::default()
+        ..DesiredState::default()
     }
 }
 
@@ -72,64 +72,65 @@ const EXITED: Observation = Observation::Ended {
 /// A core whose only member runs, and has been reported as running.
 fn running(assignment: Assignment) -> Core {
     let mut core = Core::default();
-    core.welcomed(1, 20_000, 0).unwrap();
-    core.desired(wish(assignment), at(0)).unwrap();
+    core.on_welcome(1, 20_000, 0).unwrap();
+    core.apply_desired(desired_state(assignment), at(0))
+        .unwrap();
     core.observe(KEY, Observation::Prepared, at(0));
     core.observe(KEY, STARTED, at(0));
-    assert_eq!(told(&mut core, 0), Some(String::new()));
+    assert_eq!(reported_endpoint(&mut core, 0), Some(String::new()));
     core
 }
 
 /// The endpoint that is reported now, if anything is.
-fn told(core: &mut Core, us: u64) -> Option<String> {
-    let (sequence, mut members) = core.next_report(at(us))?;
-    core.acknowledged(sequence);
-    members.pop().map(|report| report.endpoint)
+fn reported_endpoint(core: &mut Core, us: u64) -> Option<String> {
+    let (sequence, mut reports) = core.next_report(at(us))?;
+    core.acknowledge(sequence);
+    reports.pop().map(|report| report.endpoint)
 }
 
-fn answers(core: &mut Core, endpoint: &str) -> Option<String> {
-    core.answers_at(KEY, endpoint.to_owned());
-    told(core, 1)
+fn probe(core: &mut Core, endpoint: &str) -> Option<String> {
+    core.set_endpoint(KEY, endpoint.to_owned());
+    reported_endpoint(core, 1)
 }
 
 #[test]
-fn an_endpoint_is_reported_when_it_opens_and_when_it_closes_and_not_in_between() {
+fn endpoint_is_reported_only_when_it_changes() {
     let mut core = running(assignment());
-    assert_eq!(answers(&mut core, ""), None);
-    assert_eq!(answers(&mut core, PLACE), Some(PLACE.to_owned()));
-    assert_eq!(answers(&mut core, PLACE), None);
-    assert_eq!(answers(&mut core, ""), Some(String::new()));
-    assert_eq!(answers(&mut core, PLACE), Some(PLACE.to_owned()));
+    assert_eq!(probe(&mut core, ""), None);
+    assert_eq!(probe(&mut core, ENDPOINT), Some(ENDPOINT.to_owned()));
+    assert_eq!(probe(&mut core, ENDPOINT), None);
+    assert_eq!(probe(&mut core, ""), Some(String::new()));
+    assert_eq!(probe(&mut core, ENDPOINT), Some(ENDPOINT.to_owned()));
     core.observe(KEY, EXITED, at(2));
-    assert_eq!(told(&mut core, 3), Some(String::new()));
+    assert_eq!(reported_endpoint(&mut core, 3), Some(String::new()));
     // The last answer may come after the end.
-    assert_eq!(answers(&mut core, PLACE), None);
+    assert_eq!(probe(&mut core, ENDPOINT), None);
 }
 
 #[test]
-fn whatever_stops_it_closes_the_endpoint_with_the_first_signal_and_for_good() {
-    let asked = |core: &mut Core| {
+fn any_stop_closes_endpoint_permanently_at_first_signal() {
+    let requested = |core: &mut Core| {
         let stop = Assignment {
             intent: Intent::Stop,
             ..assignment()
         };
-        core.desired(wish(stop), at(SECOND)).unwrap()
+        core.apply_desired(desired_state(stop), at(SECOND)).unwrap()
     };
-    let outlasted = |core: &mut Core| core.tick(at(60 * SECOND));
+    let timed_out = |core: &mut Core| core.tick(at(60 * SECOND));
     let fenced = |core: &mut Core| core.tick(at(16 * SECOND));
     let mut limited = assignment();
     limited.workload.time_limit_ms = 60_000;
     let mut held = assignment();
     held.fence = true;
     type Stop<'a> = &'a dyn Fn(&mut Core) -> Vec<Action>;
-    let stories: [(Assignment, Stop<'_>); 3] = [
-        (assignment(), &asked),
-        (limited, &outlasted),
+    let cases: [(Assignment, Stop<'_>); 3] = [
+        (assignment(), &requested),
+        (limited, &timed_out),
         (held, &fenced),
     ];
-    for (assignment, stop) in stories {
+    for (assignment, stop) in cases {
         let mut core = running(assignment);
-        answers(&mut core, PLACE);
+        probe(&mut core, ENDPOINT);
         let actions = stop(&mut core);
         let terminates = |action: &Action| {
             matches!(
@@ -142,57 +143,63 @@ fn whatever_stops_it_closes_the_endpoint_with_the_first_signal_and_for_good() {
         };
         assert!(actions.iter().any(terminates), "{actions:?}");
         // At once, and not when it has ended: it drains until then.
-        assert_eq!(told(&mut core, 61 * SECOND), Some(String::new()));
-        assert_eq!(answers(&mut core, ""), None);
-        assert_eq!(answers(&mut core, PLACE), None);
+        assert_eq!(
+            reported_endpoint(&mut core, 61 * SECOND),
+            Some(String::new())
+        );
+        assert_eq!(probe(&mut core, ""), None);
+        assert_eq!(probe(&mut core, ENDPOINT), None);
     }
 }
 
 #[test]
-fn an_agent_that_takes_over_tells_of_it_in_its_first_word() {
+fn restarted_agent_reports_endpoint_in_hello() {
     let mut core = Core::new(1, None);
     core.adopt(assignment(), Some(STARTED), None, at(1));
-    core.answers_at(KEY, PLACE.to_owned());
+    core.set_endpoint(KEY, ENDPOINT.to_owned());
     let held = core.hello();
     assert_eq!(
         (held[0].state, held[0].endpoint.as_str()),
-        (MemberPhase::Running, PLACE)
+        (RankPhase::Running, ENDPOINT)
     );
 
     // One that was being stopped drains: it is open to nobody.
     let mut core = Core::new(1, None);
     core.adopt(assignment(), Some(STARTED), Some(StopCause::Lease), at(1));
-    core.answers_at(KEY, PLACE.to_owned());
+    core.set_endpoint(KEY, ENDPOINT.to_owned());
     assert_eq!(core.hello()[0].endpoint, "");
 }
 
 #[test]
-fn what_was_told_under_an_older_epoch_is_told_again_under_the_new_one() {
+fn endpoint_is_reported_again_for_new_epoch() {
     let mut core = running(assignment());
-    answers(&mut core, PLACE);
+    probe(&mut core, ENDPOINT);
     let again = |epoch| Assignment {
         epoch,
         ..assignment()
     };
-    core.desired(wish(again(5)), at(2)).unwrap();
+    core.apply_desired(desired_state(again(5)), at(2)).unwrap();
     assert_eq!(core.next_report(at(2)), None);
-    core.desired(wish(again(6)), at(3)).unwrap();
-    let (_, members) = core.next_report(at(3)).unwrap();
-    assert_eq!((members[0].epoch, members[0].endpoint.as_str()), (6, PLACE));
+    core.apply_desired(desired_state(again(6)), at(3)).unwrap();
+    let (_, reports) = core.next_report(at(3)).unwrap();
+    assert_eq!(
+        (reports[0].epoch, reports[0].endpoint.as_str()),
+        (6, ENDPOINT)
+    );
     // A word of the past closes nothing.
     let old = Assignment {
         intent: Intent::Stop,
         ..again(5)
     };
-    core.desired(wish(old), at(4)).unwrap();
-    assert_eq!(core.hello()[0].endpoint, PLACE);
+    core.apply_desired(desired_state(old), at(4)).unwrap();
+    assert_eq!(core.hello()[0].endpoint, ENDPOINT);
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
-    Answers(bool),
+    Probe(bool),
     Stop,
-    Pass(u64),
+    Advance(u64),
     End,
     NewSession,
     Report,
@@ -201,9 +208,9 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => any::<bool>().prop_map(Step::Answers),
+        6 => any::<bool>().prop_map(Step::Probe),
         1 => Just(Step::Stop),
-        2 => (0..2 * SECOND).prop_map(Step::Pass),
+        2 => (0..2 * SECOND).prop_map(Step::Advance),
         1 => Just(Step::End),
         1 => Just(Step::NewSession),
         4 => Just(Step::Report),
@@ -215,7 +222,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_last_word_heard_is_the_truth_and_nobody_is_sent_to_what_was_signalled(
+    fn reported_endpoint_converges_and_stays_closed_after_stop(
         steps in proptest::collection::vec(step(), 1..60)
     ) {
         let mut limited = assignment();
@@ -225,20 +232,20 @@ proptest! {
         let mut now = SECOND;
         let mut open = false;
         let mut is_stopped = false;
-        let mut heard = String::new();
-        let mut flying = Vec::new();
+        let mut reported = String::new();
+        let mut in_flight = Vec::new();
         for step in steps {
             let actions = match step {
-                Step::Answers(well) => {
-                    open = well;
-                    core.answers_at(KEY, if well { PLACE.to_owned() } else { String::new() });
+                Step::Probe(is_ready) => {
+                    open = is_ready;
+                    core.set_endpoint(KEY, if is_ready { ENDPOINT.to_owned() } else { String::new() });
                     Vec::new()
                 }
                 Step::Stop => {
                     limited.intent = Intent::Stop;
-                    core.desired(wish(limited.clone()), at(now)).unwrap()
+                    core.apply_desired(desired_state(limited.clone()), at(now)).unwrap()
                 }
-                Step::Pass(us) => {
+                Step::Advance(us) => {
                     now += us;
                     core.tick(at(now))
                 }
@@ -247,30 +254,30 @@ proptest! {
                     core.observe(KEY, EXITED, at(now))
                 }
                 Step::NewSession => {
-                    flying.clear();
-                    heard = core.hello()[0].endpoint.clone();
+                    in_flight.clear();
+                    reported = core.hello()[0].endpoint.clone();
                     Vec::new()
                 }
                 Step::Report => {
-                    if let Some((sequence, members)) = core.next_report(at(now)) {
-                        flying.push(sequence);
-                        heard = members[0].endpoint.clone();
-                        prop_assert!(!is_stopped || heard.is_empty(), "open after its stop");
+                    if let Some((sequence, reports)) = core.next_report(at(now)) {
+                        in_flight.push(sequence);
+                        reported = reports[0].endpoint.clone();
+                        prop_assert!(!is_stopped || reported.is_empty(), "open after its stop");
                     }
                     Vec::new()
                 }
                 Step::Acknowledge => {
-                    flying.drain(..).for_each(|sequence| core.acknowledged(sequence));
+                    in_flight.drain(..).for_each(|sequence| core.acknowledge(sequence));
                     Vec::new()
                 }
             };
             is_stopped |= actions.iter().any(|action| matches!(action, Action::Signal { .. }));
         }
-        flying.into_iter().for_each(|sequence| core.acknowledged(sequence));
-        if let Some((_, members)) = core.next_report(at(now)) {
-            heard = members[0].endpoint.clone();
+        in_flight.into_iter().for_each(|sequence| core.acknowledge(sequence));
+        if let Some((_, reports)) = core.next_report(at(now)) {
+            reported = reports[0].endpoint.clone();
         }
-        let truth = if open && !is_stopped { PLACE } else { "" };
-        prop_assert_eq!(heard, truth);
+        let expected = if open && !is_stopped { ENDPOINT } else { "" };
+        prop_assert_eq!(reported, expected);
     }
 }

@@ -1,7 +1,7 @@
 //! Names and labels by which an agent finds its containers, networks and images.
 
 use agent_core::{Assignment, Key};
-use agent_runtime::cache::blobs::name_of;
+use agent_runtime::cache::blobs::agent_id;
 use std::collections::HashMap;
 use std::path::Path;
 
@@ -10,26 +10,26 @@ pub(crate) const LABEL_AGENT: &str = "platform.agent";
 /// Length of the log at creation: where the container's output begins.
 pub(crate) const LABEL_LOG_BASE: &str = "platform.log_base";
 /// In an environment image: where its packages are listed.
-pub(crate) const LABEL_BILL: &str = "platform.bill_of_materials";
+pub(crate) const LABEL_SBOM: &str = "platform.bill_of_materials";
 
 /// Where containers belong: to which agent on which node.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct Owner {
     /// From the agent's folder, so that two agents at one engine have containers of their own.
     pub(crate) agent: String,
     node: String,
 }
 
-impl Place {
+impl Owner {
     pub(crate) fn new(agent_folder: &Path, node: &str) -> Self {
         Self {
-            agent: name_of(agent_folder),
+            agent: agent_id(agent_folder),
             node: node.to_owned(),
         }
     }
 
     /// The name of a member's container.
-    pub(crate) fn name(&self, key: Key) -> String {
+    pub(crate) fn container_name(&self, key: Key) -> String {
         format!("platform-{key}-{}", self.agent)
     }
 

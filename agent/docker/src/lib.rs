@@ -15,5 +15,5 @@ pub mod toolkit;
 
 pub use daemon::credentials::file as login_file;
 pub use environments::ImageSettings;
-pub use runtime::exit::engine_ended_it;
-pub use runtime::{About, DockerRuntime, about, known_without_engine};
+pub use runtime::exit::stopped_by_daemon;
+pub use runtime::{DaemonInfo, DockerRuntime, daemon_info, inspect_without_daemon};

@@ -8,12 +8,12 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 /// The oldest that no image can take the node by.
-pub const SAFE: [u32; 3] = [1, 17, 8];
+pub const MIN_SAFE_VERSION: [u32; 3] = [1, 17, 8];
 
 const PROGRAM: &str = "nvidia-ctk";
 
 /// The first version that stands in what a program says of itself.
-pub fn version_in(text: &str) -> Option<[u32; 3]> {
+pub fn parse_version(text: &str) -> Option<[u32; 3]> {
     text.split(|letter: char| !letter.is_ascii_digit() && letter != '.')
         .find_map(|word| {
             let mut parts = word.split('.').map(|part| part.parse().ok());
@@ -24,34 +24,36 @@ pub fn version_in(text: &str) -> Option<[u32; 3]> {
 
 /// Whether a container may have devices on this node.
 pub(crate) async fn check() -> Result<(), LaunchFailure> {
-    judge(said(&["--version"]).await)
+    check_version(run_toolkit(&["--version"]).await)
 }
 
 /// Why the one that is here is not safe. Where there is none, only containers with devices fail.
 pub async fn outdated() -> Option<String> {
-    let said = said(&["--version"]).await?;
-    judge(Some(said)).err().map(|failure| failure.message)
+    let printed = run_toolkit(&["--version"]).await?;
+    check_version(Some(printed))
+        .err()
+        .map(|failure| failure.message)
 }
 
 /// Names under which engines find devices by CDI, as the toolkit sees them.
 pub(crate) async fn cdi_devices() -> BTreeSet<String> {
-    let said = said(&["cdi", "list"]).await.unwrap_or_default();
-    let names = said.lines().map(str::trim);
+    let printed = run_toolkit(&["cdi", "list"]).await.unwrap_or_default();
+    let names = printed.lines().map(str::trim);
     let names = names.filter(|name| name.starts_with("nvidia.com/gpu="));
     names.map(str::to_owned).collect()
 }
 
-async fn said(arguments: &[&str]) -> Option<String> {
-    let mut question = Command::new(PROGRAM);
-    question.args(arguments).stderr(Stdio::null());
-    let asked = subprocess::ask(question.stdout(Stdio::piped()), "").await;
-    let said = asked.ok().filter(|output| output.status.success())?;
-    Some(String::from_utf8_lossy(&said.stdout).into_owned())
+async fn run_toolkit(arguments: &[&str]) -> Option<String> {
+    let mut command = Command::new(PROGRAM);
+    command.args(arguments).stderr(Stdio::null());
+    let result = subprocess::run(command.stdout(Stdio::piped()), "").await;
+    let printed = result.ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&printed.stdout).into_owned())
 }
 
-fn judge(said: Option<String>) -> Result<(), LaunchFailure> {
-    let found = said.as_deref().and_then(version_in);
-    if found.is_some_and(|found| found >= SAFE) {
+fn check_version(printed: Option<String>) -> Result<(), LaunchFailure> {
+    let found = printed.as_deref().and_then(parse_version);
+    if found.is_some_and(|found| found >= MIN_SAFE_VERSION) {
         return Ok(());
     }
     let found = found.map_or_else(
@@ -69,9 +71,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_get_devices_by_a_toolkit_that_no_image_can_lead_astray() {
-        let judge = |text: &str| {
-            judge(Some(format!(
+    fn rejects_vulnerable_or_missing_toolkit() {
+        let check_version = |text: &str| {
+            check_version(Some(format!(
                 "{text}\ncommit: f8daa5e26de9fd7eb79259040b6dd5a52060048c"
             )))
         };
@@ -80,21 +82,21 @@ mod tests {
             "version 1.18.0-rc.1",
             "version 2.0",
         ] {
-            assert_eq!(judge(safe), Ok(()), "{safe}");
+            assert_eq!(check_version(safe), Ok(()), "{safe}");
         }
-        for unsafe_one in [
+        for vulnerable in [
             "NVIDIA Container Toolkit CLI version 1.17.7",
             "version 0.99.99",
             "no version",
         ] {
-            let refused = judge(unsafe_one).unwrap_err();
+            let failure = check_version(vulnerable).unwrap_err();
             assert!(
-                refused.node_fault && refused.message.contains("1.17.8"),
-                "{refused}"
+                failure.node_fault && failure.message.contains("1.17.8"),
+                "{failure}"
             );
         }
         assert!(
-            super::judge(None)
+            super::check_version(None)
                 .unwrap_err()
                 .message
                 .contains("is not there")

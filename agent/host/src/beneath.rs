@@ -13,15 +13,15 @@ use std::path::Path;
 
 /// The open folder, which stays the same one whatever is put in its place; none where there is none.
 pub fn root(path: &Path) -> io::Result<Option<Dir>> {
-    there(Dir::open_ambient_dir(path, ambient_authority()))
+    if_exists(Dir::open_ambient_dir(path, ambient_authority()))
 }
 
 /// A folder within.
-pub fn folder(of: &Dir, name: &str) -> io::Result<Option<Dir>> {
-    there(of.open_dir(name))
+pub fn folder(parent: &Dir, name: &str) -> io::Result<Option<Dir>> {
+    if_exists(parent.open_dir(name))
 }
 
-fn there(opened: io::Result<Dir>) -> io::Result<Option<Dir>> {
+fn if_exists(opened: io::Result<Dir>) -> io::Result<Option<Dir>> {
     match opened {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -30,18 +30,20 @@ fn there(opened: io::Result<Dir>) -> io::Result<Option<Dir>> {
 
 /// Opens a file to be read.
 pub fn open(folder: &Dir, name: &(impl AsRef<Path> + ?Sized)) -> io::Result<File> {
-    opened(folder, name, OpenOptions::new().read(true))
+    open_regular(folder, name, OpenOptions::new().read(true))
 }
 
 /// Adds to the end of a file. What is there and is none gives way.
 pub fn append(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
-    let _place = crate::crash_points::around("add to", name);
+    let _crash_point = crate::crash_points::around("add to", name);
     let mut options = OpenOptions::new();
     options.create(true).append(true);
-    let file = match opened(folder, name, &mut options) {
-        Err(_) if is_other(folder, name) => {
-            folder.remove_file(name).map_err(|_| taken(name))?;
-            opened(folder, name, &mut options)
+    let file = match open_regular(folder, name, &mut options) {
+        Err(_) if is_non_regular(folder, name) => {
+            folder
+                .remove_file(name)
+                .map_err(|_| not_regular_error(name))?;
+            open_regular(folder, name, &mut options)
         }
         opened => opened,
     };
@@ -50,44 +52,44 @@ pub fn append(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
 
 /// Writes a file so that a reader sees all of it or nothing.
 pub fn replace(folder: &Dir, name: &str, content: &[u8]) -> io::Result<()> {
-    let _place = crate::crash_points::around("persist", name);
+    let _crash_point = crate::crash_points::around("persist", name);
     let temporary = format!("{name}.new");
     match folder.remove_file(&temporary) {
-        Err(_) if is_other(folder, &temporary) => return Err(taken(name)),
+        Err(_) if is_non_regular(folder, &temporary) => return Err(not_regular_error(name)),
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
-    opened(folder, &temporary, &mut options)?.write_all(content)?;
+    open_regular(folder, &temporary, &mut options)?.write_all(content)?;
     match folder.rename(&temporary, folder, name) {
-        Err(_) if is_other(folder, name) => Err(taken(name)),
+        Err(_) if is_non_regular(folder, name) => Err(not_regular_error(name)),
         renamed => renamed,
     }
 }
 
 /// Whether something is there, and no file.
-fn is_other(folder: &Dir, name: &str) -> bool {
-    let about = folder.symlink_metadata(name);
-    about.is_ok_and(|about| !about.is_file())
+fn is_non_regular(folder: &Dir, name: &str) -> bool {
+    let metadata = folder.symlink_metadata(name);
+    metadata.is_ok_and(|metadata| !metadata.is_file())
 }
 
 /// Something is there that is no file and does not give way: what belongs there can never be written.
-fn taken(name: &str) -> io::Error {
+fn not_regular_error(name: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{name} is no file"))
 }
 
-fn opened(
+fn open_regular(
     folder: &Dir,
     name: &(impl AsRef<Path> + ?Sized),
     options: &mut OpenOptions,
 ) -> io::Result<File> {
-    let not_waiting = OFlags::NONBLOCK.bits().cast_signed();
-    let file = folder.open_with(name, options.custom_flags(not_waiting))?;
+    let nonblocking = OFlags::NONBLOCK.bits().cast_signed();
+    let file = folder.open_with(name, options.custom_flags(nonblocking))?;
     if file.metadata()?.is_file() {
         Ok(file.into_std())
     } else {
-        Err(taken(&name.as_ref().to_string_lossy()))
+        Err(not_regular_error(&name.as_ref().to_string_lossy()))
     }
 }
 
@@ -95,12 +97,12 @@ fn opened(
 /// right to change them as caches of packages do. Links are not followed.
 pub fn remove_folder(folder: &Path) -> io::Result<()> {
     // A workload may have laid a link in its place.
-    if fs::symlink_metadata(folder).is_ok_and(|about| !about.is_dir()) {
+    if fs::symlink_metadata(folder).is_ok_and(|metadata| !metadata.is_dir()) {
         return fs::remove_file(folder);
     }
-    match clear_away(folder, |_| Ok(())) {
+    match remove_tree(folder, |_| Ok(())) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            clear_away(folder, make_writable)
+            remove_tree(folder, make_writable)
         }
         other => other,
     }
@@ -108,7 +110,7 @@ pub fn remove_folder(folder: &Path) -> io::Result<()> {
 
 /// No call waits for another: what lies deeper is first laid beside what is being removed. `open` is called before a
 /// folder is changed.
-fn clear_away(folder: &Path, open: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+fn remove_tree(folder: &Path, open: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
     let mut moved = 0_u64;
     loop {
         let entries = match open(folder).and_then(|()| fs::read_dir(folder)) {
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn links_out_of_the_folder_lead_nowhere_and_pipes_hold_nobody_up() {
+    fn rejects_escaping_symlinks_and_never_blocks_on_fifos() {
         let root = tempfile::tempdir().unwrap();
         let (inside, secret) = (root.path().join("inside"), root.path().join("secret"));
         fs::create_dir(&inside).unwrap();
@@ -193,8 +195,8 @@ mod tests {
         append(&dir, "results", b"2").unwrap();
         append(&dir, "pipe", b"3").unwrap();
         fs::create_dir(inside.join("taken.new")).unwrap();
-        let refused = replace(&dir, "taken", b"7").unwrap_err();
-        assert_eq!(refused.kind(), io::ErrorKind::InvalidData);
+        let error = replace(&dir, "taken", b"7").unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
         let read = |name: &str| fs::read_to_string(inside.join(name)).unwrap();
         assert_eq!(
             [read("watermark"), read("results"), read("pipe")],
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_within_folders_without_end_are_removed_and_what_links_lead_to_is_not() {
+    fn removes_deep_tree_without_following_symlinks() {
         let root = tempfile::tempdir().unwrap();
         let (attempt, kept) = (root.path().join("attempt"), root.path().join("kept"));
         fs::create_dir_all(attempt.join("0/cache")).unwrap();

@@ -9,7 +9,7 @@ use std::{fs, io};
 
 /// `T` is the value, or a reference to it.
 #[derive(Debug, Serialize, Deserialize)]
-struct OfBoot<T> {
+struct BootRecord<T> {
     boot_id: String,
     // As earlier versions called it in each of their files.
     #[serde(alias = "inventory", alias = "faults")]
@@ -18,8 +18,8 @@ struct OfBoot<T> {
 
 /// What an agent before us has written since the node started.
 pub fn read<T: DeserializeOwned>(folder: &Path, name: &str) -> Option<T> {
-    let kept: OfBoot<T> = serde_json::from_slice(&fs::read(folder.join(name)).ok()?).ok()?;
-    (kept.boot_id == boot_id()).then_some(kept.value)
+    let record: BootRecord<T> = serde_json::from_slice(&fs::read(folder.join(name)).ok()?).ok()?;
+    (record.boot_id == boot_id()).then_some(record.value)
 }
 
 /// Writes it for the next.
@@ -28,7 +28,7 @@ pub fn write<T: Serialize>(folder: &Path, name: &str, value: &T) -> io::Result<(
     replace(
         folder,
         name,
-        &serde_json::to_vec(&OfBoot { boot_id, value })?,
+        &serde_json::to_vec(&BootRecord { boot_id, value })?,
     )
 }
 
@@ -37,16 +37,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_there_until_the_node_restarts_and_whatever_version_wrote_it() {
+    fn value_lasts_until_reboot_and_old_format_is_readable() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         assert_eq!(read::<u32>(folder, "a"), None);
         write(folder, "a", &7_u32).unwrap();
         assert_eq!(read(folder, "a"), Some(7_u32));
-        let of = |boot: &str| format!(r#"{{"boot_id":"{boot}","faults":[1]}}"#);
-        fs::write(folder.join("b"), of(&boot_id())).unwrap();
+        let legacy_record = |boot: &str| format!(r#"{{"boot_id":"{boot}","faults":[1]}}"#);
+        fs::write(folder.join("b"), legacy_record(&boot_id())).unwrap();
         assert_eq!(read(folder, "b"), Some(vec![1]));
-        fs::write(folder.join("b"), of("another")).unwrap();
+        fs::write(folder.join("b"), legacy_record("another")).unwrap();
         assert_eq!(read::<Vec<u32>>(folder, "b"), None);
     }
 }

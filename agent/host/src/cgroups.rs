@@ -6,12 +6,12 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 /// Where control groups are told of.
-pub const TREE: &str = "/sys/fs/cgroup";
+pub const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The file of a group that lists its processes.
 pub const PROCESSES: &str = "cgroup.procs";
 /// Controllers that a group may hand on to those below it, and those that it does.
-const OFFERED: &str = "cgroup.controllers";
-const HANDED_ON: &str = "cgroup.subtree_control";
+const CONTROLLERS: &str = "cgroup.controllers";
+const SUBTREE_CONTROL: &str = "cgroup.subtree_control";
 /// The controller of device memory, since Linux 6.14. NVIDIA's driver holds only groups that have it.
 pub const DEVICE_MEMORY: &str = "dmem";
 /// By these attributes systemd marks a group that it leaves to its service.
@@ -19,17 +19,21 @@ const DELEGATED: [&str; 2] = ["user.delegate", "trusted.delegate"];
 
 /// Has every group between `top` and `group` hand these controllers on, so that `group` has them. One that the kernel
 /// lacks or refuses is left out.
-pub fn hand_on(top: &Path, group: &Path, controllers: &[&str]) {
-    let above = group.ancestors().skip(1);
-    let above: Vec<&Path> = above.take_while(|folder| folder.starts_with(top)).collect();
-    for folder in above.into_iter().rev() {
+pub fn enable_controllers(top: &Path, group: &Path, controllers: &[&str]) {
+    let ancestors = group.ancestors().skip(1);
+    let ancestors: Vec<&Path> = ancestors
+        .take_while(|folder| folder.starts_with(top))
+        .collect();
+    for folder in ancestors.into_iter().rev() {
         let listed = |file| fs::read_to_string(folder.join(file)).unwrap_or_default();
-        let (offered, handed_on) = (listed(OFFERED), listed(HANDED_ON));
+        let (available, enabled) = (listed(CONTROLLERS), listed(SUBTREE_CONTROL));
         let has = |list: &str, name: &str| list.split_whitespace().any(|one| one == name);
         for name in controllers {
-            if has(&offered, name) && !has(&handed_on, name) {
+            if has(&available, name) && !has(&enabled, name) {
                 // Each by itself: of several in one write all are refused with the first.
-                let file = File::options().append(true).open(folder.join(HANDED_ON));
+                let file = File::options()
+                    .append(true)
+                    .open(folder.join(SUBTREE_CONTROL));
                 let written = file.and_then(|mut file| writeln!(file, "+{name}"));
                 if let Err(error) = written {
                     tracing::debug!(group = %folder.display(), name, %error, "a controller is not handed on");
@@ -42,7 +46,7 @@ pub fn hand_on(top: &Path, group: &Path, controllers: &[&str]) {
 /// The group of this process, if a service manager has left all below it to this service.
 pub fn delegated() -> Option<PathBuf> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let folder = Path::new(TREE).join(in_tree(&groups)?);
+    let folder = Path::new(CGROUP_ROOT).join(unified_path(&groups)?);
     let is_marked = |name: &str| {
         let mut value = [0_u8; 2];
         let read = rustix::fs::getxattr(&folder, name, &mut value[..]);
@@ -53,15 +57,15 @@ pub fn delegated() -> Option<PathBuf> {
 }
 
 /// Where a process is in the tree, by its `/proc/PID/cgroup`.
-pub fn in_tree(groups: &str) -> Option<&str> {
+pub fn unified_path(groups: &str) -> Option<&str> {
     groups.lines().find_map(|line| line.strip_prefix("0::/"))
 }
 
 /// Moves this process into a group of this name below `group`: one with processes hands no controllers on.
-pub fn move_below(group: &Path, name: &str) -> io::Result<()> {
-    let own = group.join(name);
-    fs::create_dir_all(&own)?;
-    fs::write(own.join(PROCESSES), "0")
+pub fn move_to_child(group: &Path, name: &str) -> io::Result<()> {
+    let child = group.join(name);
+    fs::create_dir_all(&child)?;
+    fs::write(child.join(PROCESSES), "0")
 }
 
 #[cfg(test)]
@@ -69,14 +73,14 @@ mod tests {
     use super::*;
 
     /// A group as the kernel shows it: what it was offered, and nothing handed on.
-    fn group(folder: &Path, offered: &str) {
+    fn group(folder: &Path, available: &str) {
         fs::create_dir_all(folder).unwrap();
-        fs::write(folder.join(OFFERED), offered).unwrap();
-        fs::write(folder.join(HANDED_ON), "").unwrap();
+        fs::write(folder.join(CONTROLLERS), available).unwrap();
+        fs::write(folder.join(SUBTREE_CONTROL), "").unwrap();
     }
 
     #[test]
-    fn controllers_are_handed_on_from_the_top_and_each_by_itself() {
+    fn enables_controllers_top_down_one_at_a_time() {
         let tree = tempfile::tempdir().unwrap();
         let (top, unit) = (tree.path(), tree.path().join("system.slice/runs.service"));
         group(top, "cpu io memory dmem\n");
@@ -84,16 +88,16 @@ mod tests {
         group(&unit, "cpu memory dmem\n");
         let run = unit.join("run-1");
         group(&run, "");
-        let handed_on = |folder: &Path| fs::read_to_string(folder.join(HANDED_ON)).unwrap();
+        let enabled = |folder: &Path| fs::read_to_string(folder.join(SUBTREE_CONTROL)).unwrap();
         // What lies above a service's own group is its manager's.
-        hand_on(&unit, &run, &["memory", "cpu", "hugetlb"]);
-        assert_eq!(handed_on(&unit), "+memory\n+cpu\n");
-        assert_eq!(handed_on(top), "");
-        fs::write(top.join(HANDED_ON), "cpu memory dmem\n").unwrap();
-        hand_on(top, &run, &[DEVICE_MEMORY]);
-        assert_eq!(handed_on(top), "cpu memory dmem\n");
-        assert_eq!(handed_on(&top.join("system.slice")), "+dmem\n");
-        assert_eq!(handed_on(&unit), "+memory\n+cpu\n+dmem\n");
-        assert_eq!(handed_on(&run), "");
+        enable_controllers(&unit, &run, &["memory", "cpu", "hugetlb"]);
+        assert_eq!(enabled(&unit), "+memory\n+cpu\n");
+        assert_eq!(enabled(top), "");
+        fs::write(top.join(SUBTREE_CONTROL), "cpu memory dmem\n").unwrap();
+        enable_controllers(top, &run, &[DEVICE_MEMORY]);
+        assert_eq!(enabled(top), "cpu memory dmem\n");
+        assert_eq!(enabled(&top.join("system.slice")), "+dmem\n");
+        assert_eq!(enabled(&unit), "+memory\n+cpu\n+dmem\n");
+        assert_eq!(enabled(&run), "");
     }
 }

@@ -6,24 +6,24 @@
 
 /// From here to the end of its life something is done that the disk, the coordinator or the engine may see.
 #[must_use]
-pub struct Around<'a> {
+pub struct CrashPointGuard<'a> {
     #[cfg_attr(not(debug_assertions), allow(dead_code))]
     kind: &'static str,
     #[cfg_attr(not(debug_assertions), allow(dead_code))]
-    what: &'a str,
+    target: &'a str,
 }
 
 /// Comes to the place before it, and to the one after it when the answer is dropped.
-pub fn around<'a>(kind: &'static str, what: &'a str) -> Around<'a> {
+pub fn around<'a>(kind: &'static str, target: &'a str) -> CrashPointGuard<'a> {
     #[cfg(debug_assertions)]
-    watched::reach("before", kind, what);
-    Around { kind, what }
+    watched::hit("before", kind, target);
+    CrashPointGuard { kind, target }
 }
 
 #[cfg(debug_assertions)]
-impl Drop for Around<'_> {
+impl Drop for CrashPointGuard<'_> {
     fn drop(&mut self) {
-        watched::reach("after", self.kind, self.what);
+        watched::hit("after", self.kind, self.target);
     }
 }
 
@@ -40,46 +40,46 @@ mod watched {
     use std::sync::{Mutex, OnceLock, PoisonError};
 
     /// Some things are done for as long as the agent lives: of each the first few times are places of their own.
-    const TIMES: u32 = 3;
+    const MAX_HITS: u32 = 3;
 
-    struct Watched {
+    struct CrashConfig {
         at: Option<OsString>,
         list: Option<OsString>,
-        times: Mutex<HashMap<String, u32>>,
+        hits: Mutex<HashMap<String, u32>>,
     }
 
-    fn watched() -> Option<&'static Watched> {
-        static WATCHED: OnceLock<Option<Watched>> = OnceLock::new();
+    fn config() -> Option<&'static CrashConfig> {
+        static CONFIG: OnceLock<Option<CrashConfig>> = OnceLock::new();
         let open = || {
             let [at, list] = VARIABLES.map(std::env::var_os);
-            (at.is_some() || list.is_some()).then(|| Watched {
+            (at.is_some() || list.is_some()).then(|| CrashConfig {
                 at,
                 list,
-                times: Mutex::default(),
+                hits: Mutex::default(),
             })
         };
-        WATCHED.get_or_init(open).as_ref()
+        CONFIG.get_or_init(open).as_ref()
     }
 
-    pub(crate) fn reach(when: &str, kind: &str, what: &str) {
-        let Some(watched) = watched() else { return };
+    pub(crate) fn hit(when: &str, kind: &str, target: &str) {
+        let Some(config) = config() else { return };
         // Places are the same ones each time, and what lies under its content's hash is not.
-        let is_hash = what.len() >= 32 && what.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let what = if is_hash { "what a hash names" } else { what };
-        let name = format!("{when} {kind} {what}");
-        let mut times = watched.times.lock().unwrap_or_else(PoisonError::into_inner);
-        let time = times.entry(name.clone()).or_default();
-        *time += 1;
-        if *time > TIMES {
+        let is_hash = target.len() >= 32 && target.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let target = if is_hash { "what a hash names" } else { target };
+        let name = format!("{when} {kind} {target}");
+        let mut hits = config.hits.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = hits.entry(name.clone()).or_default();
+        *count += 1;
+        if *count > MAX_HITS {
             return;
         }
-        let place = format!("{name}#{time}");
-        if let Some(list) = &watched.list
+        let point = format!("{name}#{count}");
+        if let Some(list) = &config.list
             && let Ok(mut list) = OpenOptions::new().create(true).append(true).open(list)
         {
-            let _ = list.write_all(format!("{place}\n").as_bytes());
+            let _ = list.write_all(format!("{point}\n").as_bytes());
         }
-        if watched.at.as_ref().is_some_and(|at| *at == *place) {
+        if config.at.as_ref().is_some_and(|at| *at == *point) {
             // As `kill -9` does it: nothing of ours runs any more.
             let _ = rustix::process::kill_process(
                 rustix::process::getpid(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Together a second: longer than a child needs to reach `exec`, and short enough for a refusal.
 const RETRIES: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A lock on a file. Dropping it releases the lock at once, whoever else has the file open.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl FileLock {
 
     /// An exclusive lock whose last holder may just have been killed. Blocks for up to a second before it answers `None`.
     pub fn take_over(file: &File) -> io::Result<Option<Self>> {
-        Self::retry(file, || std::thread::sleep(PAUSE))
+        Self::retry(file, || std::thread::sleep(RETRY_INTERVAL))
     }
 
     fn retry(file: &File, mut pause: impl FnMut()) -> io::Result<Option<Self>> {
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_lock_is_free_while_a_child_still_has_the_file_open() {
+    fn drop_unlocks_while_child_has_file_open() {
         let (first, second) = opened_twice();
         let lock = FileLock::try_exclusive(&first).unwrap().unwrap();
         // What `fork` gives a child.
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_locks_exclude_only_an_exclusive_one() {
+    fn shared_lock_blocks_only_exclusive_lock() {
         let (first, second) = opened_twice();
         let _lock = FileLock::try_shared(&first).unwrap().unwrap();
         assert!(FileLock::try_exclusive(&second).unwrap().is_none());
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_takeover_waits_for_a_holder_that_goes_and_gives_up_on_one_that_stays() {
+    fn takeover_retries_until_release_or_timeout() {
         let (first, second) = opened_twice();
         let mut holder = FileLock::try_exclusive(&first).unwrap();
         assert!(FileLock::retry(&second, || ()).unwrap().is_none());

@@ -1,6 +1,6 @@
 //! What Hello says of the machine.
 
-use crate::cgroups::TREE;
+use crate::cgroups::CGROUP_ROOT;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
@@ -19,7 +19,7 @@ pub struct Host {
 }
 
 /// Looks once.
-pub fn look() -> Host {
+pub fn detect() -> Host {
     let cpus = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
     // A container's own limit is what we may give out, not the machine's memory.
     let memory = sysinfo::System::new().map_or(0, |mut system| {
@@ -38,20 +38,16 @@ pub fn look() -> Host {
 }
 
 /// Whether control groups are of version 2: one tree for all, of which the driver can hold some to their memory.
-pub fn has_unified_control_groups() -> bool {
-    let controllers = Path::new(TREE).join("cgroup.controllers");
+pub fn has_cgroup_v2() -> bool {
+    let controllers = Path::new(CGROUP_ROOT).join("cgroup.controllers");
     controllers.exists()
 }
 
 /// Whether runs can be held to their memory and processors here, as far as a look tells.
-pub fn has_writable_control_groups() -> bool {
-    let tree = Path::new(TREE);
+pub fn has_writable_cgroups() -> bool {
+    let tree = Path::new(CGROUP_ROOT);
     let memory = tree.join("memory");
-    let folder = if has_unified_control_groups() {
-        tree
-    } else {
-        &memory
-    };
+    let folder = if has_cgroup_v2() { tree } else { &memory };
     rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok()
 }
 
@@ -64,10 +60,13 @@ pub fn boot_id() -> String {
 }
 
 /// The link that has an address of this machine.
-pub fn link_of(address: IpAddr) -> Option<String> {
+pub fn interface_of(address: IpAddr) -> Option<String> {
     let links = sysinfo::Networks::new_with_refreshed_list().ok()?;
     links.iter().find_map(|(name, link)| {
-        let has_it = link.ip_networks().iter().any(|own| own.addr == address);
-        has_it.then(|| name.to_string_lossy().into_owned())
+        let has_address = link
+            .ip_networks()
+            .iter()
+            .any(|network| network.addr == address);
+        has_address.then(|| name.to_string_lossy().into_owned())
     })
 }

@@ -14,19 +14,19 @@ use std::thread;
 use std::time::Duration;
 
 /// More than most environments have.
-const PIECE_BYTES: usize = 128 << 10;
-const BEGINS_WITHIN_US: u64 = 1_000_000;
+const READ_BYTES: usize = 128 << 10;
+const EXEC_WINDOW_US: u64 = 1_000_000;
 /// Whoever starts such as have no environment must not keep others from looking at all processes: so often one is looked at.
-const BARE_LOOKS: u32 = 4;
-const LOOK_AGAIN: Duration = Duration::from_micros(200);
+const MAX_EMPTY_READS: u32 = 4;
+const RETRY_INTERVAL: Duration = Duration::from_micros(200);
 /// `PF_KTHREAD` of the kernel's sched.h.
-const KERNEL_THREAD: u64 = 0x0020_0000;
+const PF_KTHREAD: u64 = 0x0020_0000;
 /// `PF_EXITING` of the same.
-const ENDING: u64 = 0x4;
+const PF_EXITING: u64 = 0x4;
 /// The field of `/proc/PID/stat` with the number of a process' threads.
-const THREADS: usize = 20;
+const THREADS_FIELD: usize = 20;
 /// The fields of the same that say where its environment begins and ends.
-const ENVIRONMENT: [usize; 2] = [50, 51];
+const ENVIRONMENT_FIELDS: [usize; 2] = [50, 51];
 
 /// Numbers of all processes, and their folders in `/proc`.
 pub fn all() -> impl Iterator<Item = (Pid, PathBuf)> {
@@ -38,23 +38,23 @@ pub fn all() -> impl Iterator<Item = (Pid, PathBuf)> {
 }
 
 /// Whether a process lives of which `belongs` says so by its folder in `/proc`.
-pub fn any(belongs: impl Fn(&Path) -> bool) -> bool {
-    first(belongs).is_some()
+pub fn any(predicate: impl Fn(&Path) -> bool) -> bool {
+    first(predicate).is_some()
 }
 
 /// One of them.
-pub fn first(belongs: impl Fn(&Path) -> bool) -> Option<u32> {
-    let first = all().find(|(_, folder)| belongs(folder));
+pub fn first(predicate: impl Fn(&Path) -> bool) -> Option<u32> {
+    let first = all().find(|(_, folder)| predicate(folder));
     first.map(|(process, _)| process.as_raw_nonzero().get().cast_unsigned())
 }
 
 /// Whether a process is in the container with this id.
-pub fn is_inside(process: &Path, container: &str) -> bool {
+pub fn is_in_container(process: &Path, container: &str) -> bool {
     fs::read_to_string(process.join("cgroup")).is_ok_and(|groups| groups.contains(container))
 }
 
 /// Whether it is the one that ends its container with it.
-pub fn is_first_of_its_namespace(process: &Path) -> bool {
+pub fn is_namespace_init(process: &Path) -> bool {
     fs::read_to_string(process.join("status")).is_ok_and(|status| {
         status
             .lines()
@@ -64,19 +64,19 @@ pub fn is_first_of_its_namespace(process: &Path) -> bool {
 }
 
 /// The first process of the container with this id, while it lives.
-pub fn first_inside(container: &str) -> Option<u32> {
-    first(|folder| is_inside(folder, container) && is_first_of_its_namespace(folder))
+pub fn container_init(container: &str) -> Option<u32> {
+    first(|folder| is_in_container(folder, container) && is_namespace_init(folder))
 }
 
 /// Signals every process that `belongs` says of its folder in `/proc`; how many there were.
-pub fn signal(signal: Signal, belongs: impl Fn(&Path) -> bool) -> usize {
+pub fn signal(signal: Signal, predicate: impl Fn(&Path) -> bool) -> usize {
     let mut signalled = 0;
     for (process, folder) in all() {
         // The handle first, then the look: what is signalled is what was looked at.
         let Ok(handle) = pidfd_open(process, PidfdFlags::empty()) else {
             continue;
         };
-        if belongs(&folder) && pidfd_send_signal(&handle, signal).is_ok() {
+        if predicate(&folder) && pidfd_send_signal(&handle, signal).is_ok() {
             signalled += 1;
         }
     }
@@ -89,11 +89,11 @@ pub fn children(parent: Pid) -> Vec<Pid> {
     // Kernels are built without it, too.
     if !Path::new("/proc/thread-self/children").exists() {
         let number = u64::from(parent.as_raw_nonzero().get().cast_unsigned());
-        let is_its = |(_, folder): &(Pid, PathBuf)| {
+        let is_match = |(_, folder): &(Pid, PathBuf)| {
             let stat = fs::read_to_string(folder.join("stat")).unwrap_or_default();
             field(&stat, 4) == Some(number)
         };
-        return all().filter(is_its).map(|(process, _)| process).collect();
+        return all().filter(is_match).map(|(process, _)| process).collect();
     }
     let threads = fs::read_dir(format!("/proc/{parent}/task"));
     let threads = threads.into_iter().flatten().flatten();
@@ -112,16 +112,16 @@ pub fn children(parent: Pid) -> Vec<Pid> {
 
 /// Whether there are such processes, and all of them have been killed and only hang in the kernel: none of them will ever
 /// do more than that.
-pub fn hang(belongs: impl Fn(&Path) -> bool) -> bool {
-    let mut own = all().filter(|(_, folder)| belongs(folder)).peekable();
-    own.peek().is_some() && own.all(|(_, folder)| is_killed(&folder))
+pub fn are_hung(predicate: impl Fn(&Path) -> bool) -> bool {
+    let mut matching = all().filter(|(_, folder)| predicate(folder)).peekable();
+    matching.peek().is_some() && matching.all(|(_, folder)| is_killed(&folder))
 }
 
 /// Whether it is on its way out, or will be before it does anything of its own.
 fn is_killed(process: &Path) -> bool {
     let read = |file| fs::read_to_string(process.join(file)).unwrap_or_default();
-    let is_ending = field(&read("stat"), 9).is_none_or(|flags| flags & ENDING != 0);
-    is_ending || has_signal(&read("status"), "SigPnd:", Signal::KILL)
+    let is_exiting = field(&read("stat"), 9).is_none_or(|flags| flags & PF_EXITING != 0);
+    is_exiting || has_signal(&read("status"), "SigPnd:", Signal::KILL)
 }
 
 /// Whether a signal is in a set of them that `/proc/PID/status` has.
@@ -134,14 +134,14 @@ pub(crate) fn has_signal(status: &str, set: &str, signal: Signal) -> bool {
 }
 
 /// Whether it is in this process group, and not only its remains are. Its first thread may be over while another hangs.
-pub fn is_of_group(process: &Path, group: u32) -> bool {
+pub fn is_in_process_group(process: &Path, group: u32) -> bool {
     let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
-    let is_over = matches!(state_in(&stat), 'Z' | 'X') && field(&stat, THREADS) <= Some(1);
-    field(&stat, 5) == Some(group.into()) && !is_over
+    let is_dead = matches!(parse_state(&stat), 'Z' | 'X') && field(&stat, THREADS_FIELD) <= Some(1);
+    field(&stat, 5) == Some(group.into()) && !is_dead
 }
 
 /// The kernel spares the agent's service when memory runs out, and would spare what it starts before the runs of the node.
-pub fn spare_no_more(process: Option<u32>) {
+pub fn reset_oom_score(process: Option<u32>) {
     let Some(process) = process else { return };
     let score = format!("/proc/{process}/oom_score_adj");
     if fs::read_to_string(&score).is_ok_and(|score| score.starts_with('-')) {
@@ -153,10 +153,10 @@ pub fn spare_no_more(process: Option<u32>) {
 /// What it does, in the letter that proc_pid_stat(5) has for it: `X` where it is gone.
 pub(crate) fn state(process: Pid) -> char {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-    state_in(&stat)
+    parse_state(&stat)
 }
 
-fn state_in(stat: &str) -> char {
+fn parse_state(stat: &str) -> char {
     let state = stat
         .rsplit_once(") ")
         .and_then(|(_, rest)| rest.chars().next());
@@ -165,11 +165,11 @@ fn state_in(stat: &str) -> char {
 
 /// When the process that listens at a socket was started, by CLOCK_BOOTTIME; `named` is its program, for where a
 /// service manager has opened the socket for it.
-pub fn listener_started_us(socket: &Path, named: &str) -> Option<u64> {
+pub fn listener_started_us(socket: &Path, program: &str) -> Option<u64> {
     let stream = UnixStream::connect(socket).ok()?;
     let listener = socket_peercred(&stream).ok()?.pid;
     let is_named = |folder: &Path| {
-        fs::read_to_string(folder.join("comm")).is_ok_and(|name| name.trim_end() == named)
+        fs::read_to_string(folder.join("comm")).is_ok_and(|name| name.trim_end() == program)
     };
     let folder = Path::new("/proc").join(listener.to_string());
     let folder = if is_named(&folder) {
@@ -193,31 +193,31 @@ fn started_us(stat: &str) -> Option<u64> {
 }
 
 /// Whether it is so young that it may still become another program, which the kernel's own never do.
-fn is_beginning(process: &Path) -> bool {
+fn may_be_in_exec(process: &Path) -> bool {
     let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
-    let is_of_kernel = field(&stat, 9).is_none_or(|flags| flags & KERNEL_THREAD != 0);
+    let is_kernel_thread = field(&stat, 9).is_none_or(|flags| flags & PF_KTHREAD != 0);
     // Zombies have none either.
-    let is_dead = matches!(state_in(&stat), 'Z' | 'X');
+    let is_dead = matches!(parse_state(&stat), 'Z' | 'X');
     let now_us = clock::now().boottime_us;
-    let is_young = |at: u64| now_us.saturating_sub(at) < BEGINS_WITHIN_US;
-    !is_of_kernel && !is_dead && started_us(&stat).is_some_and(is_young)
+    let is_young = |at: u64| now_us.saturating_sub(at) < EXEC_WINDOW_US;
+    !is_kernel_thread && !is_dead && started_us(&stat).is_some_and(is_young)
 }
 
 /// Whether it seems to have been started without an environment. Between programs it has no place for one in its memory; and
 /// for a moment, while that is filled, an empty one.
-fn is_bare(process: &Path) -> bool {
+fn has_empty_environment(process: &Path) -> bool {
     let stat = fs::read_to_string(process.join("stat")).unwrap_or_default();
-    let [begins, ends] = ENVIRONMENT.map(|number| field(&stat, number).unwrap_or(0));
+    let [begins, ends] = ENVIRONMENT_FIELDS.map(|number| field(&stat, number).unwrap_or(0));
     ends != 0 && begins == ends
 }
 
 /// In one piece: where another program takes over between two, the rest of the old one's is gone.
-fn environment_of(process: &Path) -> Option<Vec<u8>> {
+fn read_environment(process: &Path) -> Option<Vec<u8>> {
     let mut file = File::open(process.join("environ")).ok()?;
-    let mut environment = vec![0; PIECE_BYTES];
+    let mut environment = vec![0; READ_BYTES];
     let length = file.read(&mut environment).ok()?;
     environment.truncate(length);
-    if length == PIECE_BYTES {
+    if length == READ_BYTES {
         file.read_to_end(&mut environment).ok()?;
     }
     Some(environment)
@@ -225,15 +225,15 @@ fn environment_of(process: &Path) -> Option<Vec<u8>> {
 
 /// What a variable was when the process was started.
 pub fn variable(process: &Path, name: &str) -> Option<Vec<u8>> {
-    let mut environment = environment_of(process)?;
+    let mut environment = read_environment(process)?;
     // For a moment, while one program takes the place of another, a process has none.
-    let mut looks_bare = 0;
-    while environment.is_empty() && looks_bare < BARE_LOOKS && is_beginning(process) {
-        looks_bare += u32::from(is_bare(process));
-        thread::sleep(LOOK_AGAIN);
-        environment = environment_of(process)?;
+    let mut empty_reads = 0;
+    while environment.is_empty() && empty_reads < MAX_EMPTY_READS && may_be_in_exec(process) {
+        empty_reads += u32::from(has_empty_environment(process));
+        thread::sleep(RETRY_INTERVAL);
+        environment = read_environment(process)?;
     }
-    value_in(&environment, name)
+    find_variable(&environment, name)
 }
 
 /// The same of a process that may be asked again soon: one that is just becoming another program has none.
@@ -241,11 +241,11 @@ pub fn variables_now<const N: usize>(
     process: &Path,
     names: [&str; N],
 ) -> Option<[Option<Vec<u8>>; N]> {
-    let environment = environment_of(process)?;
-    Some(names.map(|name| value_in(&environment, name)))
+    let environment = read_environment(process)?;
+    Some(names.map(|name| find_variable(&environment, name)))
 }
 
-fn value_in(environment: &[u8], name: &str) -> Option<Vec<u8>> {
+fn find_variable(environment: &[u8], name: &str) -> Option<Vec<u8>> {
     let start = format!("{name}=");
     environment
         .split(|byte| *byte == 0)
@@ -260,25 +260,25 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     #[test]
-    fn a_process_is_found_also_while_it_becomes_another_program() {
+    fn finds_process_during_exec() {
         for round in 0..200 {
             let own = format!("{}-{round}", std::process::id());
             let mut command = std::process::Command::new("sh");
             command.args(["-c", "exec setsid sh -c 'exec sleep 100'"]);
-            let mut begun = command
+            let mut child = command
                 .env("OF_THIS_TEST", &own)
                 .stdout(std::process::Stdio::null())
                 .spawn()
                 .unwrap();
-            let is_its =
+            let is_match =
                 |process: &Path| variable(process, "OF_THIS_TEST") == Some(own.clone().into());
-            assert_eq!(signal(Signal::KILL, is_its), 1, "round {round}");
-            begun.wait().unwrap();
+            assert_eq!(signal(Signal::KILL, is_match), 1, "round {round}");
+            child.wait().unwrap();
         }
     }
 
     #[test]
-    fn only_what_was_killed_and_cannot_end_hangs() {
+    fn only_killed_but_stuck_process_counts_as_hung() {
         let group =
             Path::new("/sys/fs/cgroup/freezer").join(format!("test-{}", std::process::id()));
         if !preconditions::is_root() {
@@ -292,7 +292,7 @@ mod tests {
             .spawn()
             .unwrap();
         let own = format!("/proc/{}", sleeping.id());
-        let hangs = || hang(|process| process == Path::new(&own));
+        let hangs = || are_hung(|process| process == Path::new(&own));
         assert!(!hangs(), "it sleeps");
         // What is frozen there dies of nothing, as in a driver that never answers.
         fs::write(group.join("cgroup.procs"), sleeping.id().to_string()).unwrap();
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_is_known_by_when_they_were_started() {
+    fn finds_start_time_of_socket_listener() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 4711 1 1";
         assert_eq!(started_us(stat), Some(47_110_000));
         assert_eq!(started_us("7 (cut"), None);

@@ -7,30 +7,34 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 /// Longer than any of them takes. One that hangs, as a driver may make it, must not keep the agent from its work.
-const WITHIN: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Tells a program something and waits for its end.
 ///
 /// # Errors
 ///
 /// It cannot be started, or hangs ([`io::ErrorKind::TimedOut`]) and is killed.
-pub async fn ask(command: &mut Command, told: &str) -> io::Result<Output> {
-    ask_within(WITHIN, command, told).await
+pub async fn run(command: &mut Command, stdin_text: &str) -> io::Result<Output> {
+    run_with_timeout(TIMEOUT, command, stdin_text).await
 }
 
-async fn ask_within(limit: Duration, command: &mut Command, told: &str) -> io::Result<Output> {
+async fn run_with_timeout(
+    limit: Duration,
+    command: &mut Command,
+    stdin_text: &str,
+) -> io::Result<Output> {
     let ended = async {
         let mut child = command.stdin(Stdio::piped()).kill_on_drop(true).spawn()?;
         if let Some(mut input) = child.stdin.take() {
             // One that has ended already says why by how it ended.
-            let _ = input.write_all(told.as_bytes()).await;
+            let _ = input.write_all(stdin_text.as_bytes()).await;
         }
         child.wait_with_output().await
     };
-    let hangs = || io::Error::new(io::ErrorKind::TimedOut, "it hangs");
+    let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "it hangs");
     tokio::time::timeout(limit, ended)
         .await
-        .unwrap_or_else(|_| Err(hangs()))
+        .unwrap_or_else(|_| Err(timed_out()))
 }
 
 #[cfg(test)]
@@ -38,20 +42,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_program_hears_what_it_is_told_and_how_it_ended_is_known() {
+    async fn passes_stdin_and_returns_output_and_status() {
         let mut command = Command::new("sh");
         command.args(["-c", "read said; echo \"$said\"; exit 3"]);
-        let output = ask(command.stdout(Stdio::piped()), "hello\n").await;
+        let output = run(command.stdout(Stdio::piped()), "hello\n").await;
         let output = output.expect("it runs");
         assert_eq!(output.stdout, b"hello\n");
         assert_eq!(output.status.code(), Some(3));
     }
 
     #[tokio::test]
-    async fn a_program_that_hangs_is_given_up() {
+    async fn hung_command_times_out() {
         let mut command = Command::new("sleep");
-        let asked = ask_within(Duration::from_millis(1), command.arg("1000"), "").await;
-        let kind = asked.map_err(|error| error.kind());
+        let result = run_with_timeout(Duration::from_millis(1), command.arg("1000"), "").await;
+        let kind = result.map_err(|error| error.kind());
         assert_eq!(kind.expect_err("it hangs"), io::ErrorKind::TimedOut);
     }
 }

@@ -3,7 +3,7 @@
 
 /// Why a file's bytes are not read as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotText {
+pub enum DecodeError {
     /// The encoding is unknown: Latin-1 and its relatives cannot be told apart.
     #[error("line {line} is not UTF-8 text")]
     Encoding {
@@ -12,7 +12,7 @@ pub enum NotText {
     },
     /// A binary file, or one to which PowerShell's `>>` has appended UTF-16.
     #[error("line {line} has zero bytes: it is a binary file, or text in two encodings")]
-    Zeros {
+    NulBytes {
         /// Counted from 1.
         line: usize,
     },
@@ -26,8 +26,8 @@ pub enum NotText {
 /// # Errors
 ///
 /// The encoding is unknown, or there are two.
-pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
-    let of_pairs: fn([u8; 2]) -> u16 = match bytes {
+pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
+    let decode_unit: fn([u8; 2]) -> u16 = match bytes {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] => u16::from_be_bytes,
         _ => return decode_bytes(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes)),
@@ -37,10 +37,10 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let ends_in_ascii = pairs.last().is_some_and(|[first, last]| {
         *last == b'\n' && (first.is_ascii_graphic() || *first == b' ')
     });
-    let units: Vec<u16> = pairs.iter().map(|pair| of_pairs(*pair)).collect();
+    let units: Vec<u16> = pairs.iter().map(|pair| decode_unit(*pair)).collect();
     match String::from_utf16(&units) {
         Ok(text) if rest.is_empty() && !ends_in_ascii && !text.contains('\0') => Ok(text),
-        _ => Err(NotText::Mixed),
+        _ => Err(DecodeError::Mixed),
     }
 }
 
@@ -50,12 +50,12 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
 /// # Errors
 ///
 /// The encoding of something else is unknown, or there are two.
-pub fn decode_but_comments(
+pub fn decode_ignoring_comments(
     bytes: &[u8],
     comment: impl Fn(&[u8]) -> Option<usize>,
-) -> Result<String, NotText> {
+) -> Result<String, DecodeError> {
     let read = decode(bytes);
-    if !matches!(read, Err(NotText::Encoding { .. })) {
+    if !matches!(read, Err(DecodeError::Encoding { .. })) {
         return read;
     }
     let lines = bytes.split(|byte| *byte == b'\n');
@@ -68,21 +68,21 @@ pub fn decode_but_comments(
 /// # Errors
 ///
 /// The encoding of a requirement is unknown, or there are two.
-pub fn decode_requirements(bytes: &[u8]) -> Result<String, NotText> {
-    decode_but_comments(bytes, |line| {
+pub fn decode_requirements(bytes: &[u8]) -> Result<String, DecodeError> {
+    decode_ignoring_comments(bytes, |line| {
         let mut marks = (0..line.len()).filter(|at| line[*at] == b'#');
         marks.find(|at| *at == 0 || line[at - 1].is_ascii_whitespace())
     })
 }
 
-fn decode_bytes(bytes: &[u8]) -> Result<String, NotText> {
+fn decode_bytes(bytes: &[u8]) -> Result<String, DecodeError> {
     let line = |at: usize| 1 + bytes[..at].iter().filter(|byte| **byte == b'\n').count();
     if let Some(at) = bytes.iter().position(|byte| *byte == 0) {
-        return Err(NotText::Zeros { line: line(at) });
+        return Err(DecodeError::NulBytes { line: line(at) });
     }
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(text.to_owned()),
-        Err(error) => Err(NotText::Encoding {
+        Err(error) => Err(DecodeError::Encoding {
             line: line(error.valid_up_to()),
         }),
     }
@@ -92,13 +92,13 @@ fn decode_bytes(bytes: &[u8]) -> Result<String, NotText> {
 mod tests {
     use super::*;
 
-    fn utf_16(text: &str, of_unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    fn utf_16(text: &str, encode_unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
         let marked = format!("\u{feff}{text}");
-        marked.encode_utf16().flat_map(of_unit).collect()
+        marked.encode_utf16().flat_map(encode_unit).collect()
     }
 
     #[test]
-    fn text_reads_the_same_in_every_encoding_that_names_itself() {
+    fn decodes_utf8_and_utf16_with_byte_order_mark() {
         let text = "numpy\r\n# für 上嘣\r\n";
         for bytes in [
             text.as_bytes().to_vec(),
@@ -112,30 +112,30 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_or_mixes_encodings_is_refused_with_the_line() {
+    fn rejects_binary_and_mixed_encodings_with_line_number() {
         let appended = |to: Vec<u8>, more: &[u8]| [to.as_slice(), more].concat();
         let utf_16_then = |more| appended(utf_16("a\r\n", u16::to_le_bytes), more);
-        for (bytes, why) in [
-            (b"a\nb\nf\xfcr".to_vec(), NotText::Encoding { line: 3 }),
-            (b"a\nb\0\n\0".to_vec(), NotText::Zeros { line: 2 }),
-            (utf_16_then(b"data\n"), NotText::Mixed),
-            (utf_16_then(b"data/\n"), NotText::Mixed),
+        for (bytes, expected) in [
+            (b"a\nb\nf\xfcr".to_vec(), DecodeError::Encoding { line: 3 }),
+            (b"a\nb\0\n\0".to_vec(), DecodeError::NulBytes { line: 2 }),
+            (utf_16_then(b"data\n"), DecodeError::Mixed),
+            (utf_16_then(b"data/\n"), DecodeError::Mixed),
         ] {
-            assert_eq!(decode(&bytes), Err(why), "{bytes:?}");
+            assert_eq!(decode(&bytes), Err(expected), "{bytes:?}");
         }
     }
 
     #[test]
-    fn a_comment_may_have_any_encoding_and_nothing_else() {
+    fn allows_unknown_encoding_only_in_comments() {
         let rules = |line: &[u8]| line.starts_with(b"#").then_some(0);
-        let read = |bytes: &[u8]| decode_but_comments(bytes, rules);
+        let read = |bytes: &[u8]| decode_ignoring_comments(bytes, rules);
         assert_eq!(
             read(b"# f\xfcr\nsecret.env\n").as_deref(),
             Ok("\nsecret.env\n")
         );
         assert_eq!(
             read(b"# f\xfcr\nf\xfcr\n"),
-            Err(NotText::Encoding { line: 2 })
+            Err(DecodeError::Encoding { line: 2 })
         );
         let listed = b"numpy # f\xfcr alle\n#\xfc\nown@https://a.example/#egg\n";
         let read = decode_requirements(listed);
@@ -144,6 +144,6 @@ mod tests {
             Ok("numpy \n\nown@https://a.example/#egg\n")
         );
         let name = decode_requirements(b"f\xfcr#1\n");
-        assert_eq!(name, Err(NotText::Encoding { line: 1 }));
+        assert_eq!(name, Err(DecodeError::Encoding { line: 1 }));
     }
 }

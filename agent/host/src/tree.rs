@@ -22,15 +22,15 @@ pub struct Stamp {
 
 impl Stamp {
     /// Takes the stamp from a file's metadata.
-    pub fn of(about: &Metadata) -> Self {
-        let modified_us = about
+    pub fn of(metadata: &Metadata) -> Self {
+        let modified_us = metadata
             .mtime()
             .saturating_mul(1_000_000)
-            .saturating_add(about.mtime_nsec() / 1000);
+            .saturating_add(metadata.mtime_nsec() / 1000);
         Self {
-            size_bytes: about.len(),
+            size_bytes: metadata.len(),
             modified_us: u64::try_from(modified_us).unwrap_or(0),
-            inode: about.ino(),
+            inode: metadata.ino(),
         }
     }
 }
@@ -56,7 +56,7 @@ pub fn walk(
         for entry in entries {
             let path = folder.join(entry.file_name());
             match entry.metadata() {
-                Ok(about) if visit(&path, &about) => folders.push(path),
+                Ok(metadata) if visit(&path, &metadata) => folders.push(path),
                 Ok(_) => {}
                 Err(_) => unreadable.push(path),
             }

@@ -9,16 +9,16 @@
 
 use platform_spec::checkpoints::{CheckpointFile, Shard};
 use platform_spec::is_sha256;
-use platform_spec::journal::{LONGEST_RECORD_BYTES, sequence_of, too_long};
+use platform_spec::journal::{MAX_RECORD_BYTES, sequence_of, too_long_message};
 use serde::Deserialize;
 use std::borrow::Cow;
 
 /// A jump in the numbers past this is a damaged number, not lost records: no process logs so many.
-const LARGEST_GAP: u64 = 1 << 32;
+const MAX_GAP: u64 = 1 << 32;
 
 /// Lines that the store takes or answers, in order and without a gap, and what was kept from it.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Sifted {
+pub struct RecordBatch {
     /// Whole lines.
     pub lines: Vec<u8>,
     /// How many of them.
@@ -27,41 +27,41 @@ pub struct Sifted {
     pub last_sequence: u64,
     /// Byte from which lines were left for later, the first with a number that nothing behind it proves
     /// yet; none when all were judged.
-    pub waits_from: Option<usize>,
+    pub deferred_from: Option<usize>,
     /// What can never be accepted.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedLine>,
     origins: Vec<usize>,
 }
 
 /// What stands behind the lines that are sifted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Behind {
+pub enum Lookahead {
     /// Nothing yet, or it was not looked at.
     Unknown,
     /// Nothing, and nothing will: the writer has ended.
-    Nothing,
+    End,
     /// A line with this sequence, the first that has one.
     Sequence(u64),
 }
 
 /// A line that was kept back, or records that are not there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Skipped {
+pub struct SkippedLine {
     /// Number of the line within what was sifted, from 0.
     pub line: usize,
     /// Sequence of the record that stands for it, and that the store answers; none where no record is
     /// missing by its numbers.
     pub sequence: Option<u64>,
     /// What is wrong with it.
-    pub why: String,
+    pub reason: String,
 }
 
 /// Takes whole lines that follow the sequence `after`. Lines at or below it are left out: they are
 /// stored already. A number that jumps is believed once the next one goes on from it: where that is not
 /// known, its line waits, and so does all behind it.
-pub fn sift(lines: &[u8], after: u64, behind: Behind) -> Sifted {
+pub fn build_batch(lines: &[u8], after: u64, lookahead: Lookahead) -> RecordBatch {
     let mut begin = 0;
-    let numbered: Vec<Numbered<'_>> = lines
+    let numbered: Vec<ParsedLine<'_>> = lines
         .split(|byte| *byte == b'\n')
         .enumerate()
         .map(|(number, line)| {
@@ -70,76 +70,80 @@ pub fn sift(lines: &[u8], after: u64, behind: Behind) -> Sifted {
             (number, at, line)
         })
         .filter(|(_, _, line)| !line.iter().all(u8::is_ascii_whitespace))
-        .map(|(number, begin, line)| Numbered {
+        .map(|(number, begin, line)| ParsedLine {
             number,
             begin,
             line,
             sequence: sequence_of(line),
         })
         .collect();
-    let mut sifted = Sifted {
+    let mut batch = RecordBatch {
         last_sequence: after,
-        ..Sifted::default()
+        ..RecordBatch::default()
     };
     for (at, &numbered_line) in numbered.iter().enumerate() {
-        let Numbered {
+        let ParsedLine {
             number,
             begin,
             line,
             sequence,
         } = numbered_line;
         let Some(sequence) = sequence else {
-            sifted.skip(number, None, format!("it has no sequence: {}", shown(line)));
+            batch.skip(
+                number,
+                None,
+                format!("it has no sequence: {}", preview(line)),
+            );
             continue;
         };
         if sequence <= after {
             // What stood before a stored line was told of when that line was sent.
-            sifted.skipped.clear();
+            batch.skipped.clear();
             continue;
         }
-        if sequence <= sifted.last_sequence {
+        if sequence <= batch.last_sequence {
             continue;
         }
-        let expected = sifted.last_sequence + 1;
+        let expected = batch.last_sequence + 1;
         if sequence > expected {
             // A number that the lines behind it do not go on from is itself what is damaged.
             let next = numbered[at + 1..].iter().find_map(|next| next.sequence);
-            let next = next.map_or(behind, Behind::Sequence);
-            let too_far = sequence - expected > LARGEST_GAP;
-            if next == Behind::Unknown && !too_far {
-                sifted.waits_from = Some(begin);
+            let next = next.map_or(lookahead, Lookahead::Sequence);
+            let too_far = sequence - expected > MAX_GAP;
+            if next == Lookahead::Unknown && !too_far {
+                batch.deferred_from = Some(begin);
                 break;
             }
-            if too_far || matches!(next, Behind::Sequence(next) if next <= sequence) {
-                sifted.skip(
+            if too_far || matches!(next, Lookahead::Sequence(next) if next <= sequence) {
+                batch.skip(
                     number,
                     None,
                     format!("sequence {sequence} comes after {}", expected - 1),
                 );
                 continue;
             }
-            let why = format!(
+            let reason = format!(
                 "records {expected} to {} are not in the journal",
                 sequence - 1
             );
-            let record = lost(expected, sequence - 1, &why);
-            sifted.push(sequence - 1, number, record.as_bytes());
-            sifted.skip(number, Some(sequence - 1), why);
+            let record = lost_record(expected, sequence - 1, &reason);
+            batch.push(sequence - 1, number, record.as_bytes());
+            batch.skip(number, Some(sequence - 1), reason);
         }
-        if line.len() > LONGEST_RECORD_BYTES {
-            let why = too_long(line.len() as u64);
-            let record = lost(sequence, sequence, &why);
-            sifted.push(sequence, number, record.as_bytes());
-            sifted.skip(number, Some(sequence), why);
+        if line.len() > MAX_RECORD_BYTES {
+            let reason = too_long_message(line.len() as u64);
+            let record = lost_record(sequence, sequence, &reason);
+            batch.push(sequence, number, record.as_bytes());
+            batch.skip(number, Some(sequence), reason);
         } else {
-            sifted.push(sequence, number, line);
+            batch.push(sequence, number, line);
         }
     }
-    sifted
+    batch
 }
 
 #[derive(Clone, Copy)]
-struct Numbered<'a> {
+struct ParsedLine<'a> {
     /// From 0.
     number: usize,
     /// Its first byte.
@@ -148,17 +152,17 @@ struct Numbered<'a> {
     sequence: Option<u64>,
 }
 
-impl Sifted {
+impl RecordBatch {
     /// Puts a record of kind `lost` in the place of each that refers to bytes which the store never takes.
-    pub fn without(&mut self, sha256: &str, why: &str) {
-        let why = format!("the bytes of {sha256} were refused: {why}");
-        self.mark_lost(&why, |line| {
-            files_of(line).iter().any(|file| file == sha256)
+    pub fn mark_file_rejected(&mut self, sha256: &str, reason: &str) {
+        let reason = format!("the bytes of {sha256} were refused: {reason}");
+        self.mark_lost(&reason, |line| {
+            referenced_files(line).iter().any(|file| file == sha256)
         });
     }
 
     /// Replaces each selected line with a record of kind `lost`.
-    pub fn mark_lost(&mut self, why: &str, is_lost: impl Fn(&[u8]) -> bool) {
+    pub fn mark_lost(&mut self, reason: &str, is_lost: impl Fn(&[u8]) -> bool) {
         let mut lines = Vec::with_capacity(self.lines.len());
         for (at, line) in self
             .lines
@@ -167,13 +171,13 @@ impl Sifted {
         {
             match sequence_of(line) {
                 Some(sequence) if is_lost(line) => {
-                    lines.extend_from_slice(lost(sequence, sequence, why).as_bytes());
+                    lines.extend_from_slice(lost_record(sequence, sequence, reason).as_bytes());
                     lines.push(b'\n');
                     let line = self.origin(at);
-                    self.skipped.push(Skipped {
+                    self.skipped.push(SkippedLine {
                         line,
                         sequence: Some(sequence),
-                        why: why.to_owned(),
+                        reason: reason.to_owned(),
                     });
                 }
                 _ => lines.extend_from_slice(line),
@@ -195,39 +199,39 @@ impl Sifted {
         self.last_sequence = sequence;
     }
 
-    fn skip(&mut self, line: usize, sequence: Option<u64>, why: String) {
-        self.skipped.push(Skipped {
+    fn skip(&mut self, line: usize, sequence: Option<u64>, reason: String) {
+        self.skipped.push(SkippedLine {
             line,
             sequence,
-            why,
+            reason,
         });
     }
 }
 
 /// The record that stands for those from `first` to `through`, without its newline.
-pub fn lost(first: u64, through: u64, why: &str) -> String {
-    serde_json::json!({"s": first, "through": through, "k": "lost", "why": why}).to_string()
+pub fn lost_record(first: u64, through: u64, reason: &str) -> String {
+    serde_json::json!({"s": first, "through": through, "k": "lost", "why": reason}).to_string()
 }
 
 /// Content addresses of the bytes that a line refers to. Only a line that may refer to some is parsed
 /// whole: points are many.
-pub fn files_of(line: &[u8]) -> Vec<String> {
+pub fn referenced_files(line: &[u8]) -> Vec<String> {
     #[derive(Deserialize)]
-    struct Stored {
+    struct FileRefs {
         sha256: Option<String>,
         #[serde(default)]
-        files: Vec<Stored>,
-        shard: Option<Box<Stored>>,
+        files: Vec<FileRefs>,
+        shard: Option<Box<FileRefs>>,
     }
     if !line.windows(8).any(|part| part == b"\"sha256\"") {
         return Vec::new();
     }
-    let Ok(stored) = serde_json::from_slice::<Stored>(line) else {
+    let Ok(refs) = serde_json::from_slice::<FileRefs>(line) else {
         return Vec::new();
     };
-    let of_shard = stored.shard.iter().flat_map(|shard| &shard.files);
-    let all = stored.files.iter().chain(of_shard).chain([&stored]);
-    all.filter_map(|stored| stored.sha256.clone())
+    let shard_files = refs.shard.iter().flat_map(|shard| &shard.files);
+    let all = refs.files.iter().chain(shard_files).chain([&refs]);
+    all.filter_map(|refs| refs.sha256.clone())
         .filter(|sha256| is_sha256(sha256))
         .collect()
 }
@@ -251,7 +255,7 @@ pub fn checkpoint_files(lines: &[u8]) -> Vec<CheckpointFile> {
 pub fn last_checkpoint_us(lines: &[u8]) -> Option<u64> {
     const KIND: &str = "checkpoint";
     #[derive(Deserialize)]
-    struct Told<'a> {
+    struct CheckpointRecord<'a> {
         #[serde(borrow)]
         k: Cow<'a, str>,
         at_us: u64,
@@ -259,14 +263,14 @@ pub fn last_checkpoint_us(lines: &[u8]) -> Option<u64> {
     lines
         .split(|byte| *byte == b'\n')
         .filter(|line| line.windows(KIND.len()).any(|part| part == KIND.as_bytes()))
-        .filter_map(|line| serde_json::from_slice::<Told<'_>>(line).ok())
-        .filter(|told| told.k == KIND)
-        .map(|told| told.at_us)
+        .filter_map(|line| serde_json::from_slice::<CheckpointRecord<'_>>(line).ok())
+        .filter(|record| record.k == KIND)
+        .map(|record| record.at_us)
         .max()
 }
 
 /// The beginning of a line, harmless in a terminal.
-fn shown(line: &[u8]) -> String {
+fn preview(line: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(&line[..line.len().min(60)]))
 }
 
@@ -278,8 +282,8 @@ mod tests {
         format!("{{\"s\":{sequence},\"k\":\"tags\",\"tags\":{{}}}}\n")
     }
 
-    fn sequences(sifted: &Sifted) -> Vec<u64> {
-        sifted
+    fn sequences(batch: &RecordBatch) -> Vec<u64> {
+        batch
             .lines
             .split(|byte| *byte == b'\n')
             .filter_map(sequence_of)
@@ -287,21 +291,21 @@ mod tests {
     }
 
     #[test]
-    fn lines_without_a_sequence_are_kept_back_and_everything_behind_them_is_sent() {
+    fn skips_lines_without_sequence_and_sends_the_rest() {
         let lines = format!(
             "{}garbage\n\0\0\0\n{{\"k\":\"tags\"}}\n{{\"s\":0}}\n{}",
             tags(1),
             tags(2)
         );
-        let sifted = sift(lines.as_bytes(), 0, Behind::Unknown);
-        assert_eq!(sequences(&sifted), [1, 2]);
-        let skipped: Vec<usize> = sifted.skipped.iter().map(|skipped| skipped.line).collect();
+        let batch = build_batch(lines.as_bytes(), 0, Lookahead::Unknown);
+        assert_eq!(sequences(&batch), [1, 2]);
+        let skipped: Vec<usize> = batch.skipped.iter().map(|skipped| skipped.line).collect();
         assert_eq!(skipped, [1, 2, 3, 4]);
-        assert_eq!((sifted.records, sifted.last_sequence), (2, 2));
+        assert_eq!((batch.records, batch.last_sequence), (2, 2));
     }
 
     #[test]
-    fn the_last_checkpoint_is_read_off_the_lines_and_nothing_else_is_taken_for_one() {
+    fn last_checkpoint_ignores_other_and_invalid_records() {
         let lines = br#"{"s":1,"k":"checkpoint","at_us":50,"step":1}
 {"s":2,"k":"tags","tags":{"checkpoint":"x"},"at_us":90}
 {"step":null,"at_us":70,"k":"checkpoint","s":3}
@@ -314,11 +318,11 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_line_leaves_no_gap_in_the_numbers() {
+    fn corrupt_line_is_replaced_by_lost_record() {
         let lines = format!("{}\u{fffd}damaged\n{}", tags(1), tags(3));
-        let sifted = sift(lines.as_bytes(), 0, Behind::Nothing);
-        assert_eq!(sequences(&sifted), [1, 2, 3]);
-        let text = String::from_utf8(sifted.lines).unwrap();
+        let batch = build_batch(lines.as_bytes(), 0, Lookahead::End);
+        assert_eq!(sequences(&batch), [1, 2, 3]);
+        let text = String::from_utf8(batch.lines).unwrap();
         assert!(
             text.contains(r#""k":"lost""#) && text.contains("records 2 to 2"),
             "{text}"
@@ -326,69 +330,69 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_is_bad_behind_its_sequence_is_the_stores_to_answer() {
+    fn malformed_record_with_valid_sequence_is_sent() {
         let lines = "{\"s\":1,\"k\":\"points\",\"keys\n{\"k\":\"x\",\"s\":2,\"y\":}\n";
-        let sifted = sift(lines.as_bytes(), 0, Behind::Unknown);
-        assert_eq!(sifted.lines, lines.as_bytes());
-        assert!(sifted.skipped.is_empty());
+        let batch = build_batch(lines.as_bytes(), 0, Lookahead::Unknown);
+        assert_eq!(batch.lines, lines.as_bytes());
+        assert!(batch.skipped.is_empty());
     }
 
     #[test]
-    fn a_damaged_number_does_not_make_the_store_skip_the_good_lines_behind_it() {
+    fn corrupt_sequence_does_not_skip_later_lines() {
         for damaged in [9, u64::MAX] {
             let lines = [tags(1), tags(damaged), tags(3), tags(4)].concat();
-            let sifted = sift(lines.as_bytes(), 0, Behind::Unknown);
-            assert_eq!(sequences(&sifted), [1, 2, 3, 4], "{damaged}");
-            assert_eq!(sifted.last_sequence, 4);
+            let batch = build_batch(lines.as_bytes(), 0, Lookahead::Unknown);
+            assert_eq!(sequences(&batch), [1, 2, 3, 4], "{damaged}");
+            assert_eq!(batch.last_sequence, 4);
         }
     }
 
     #[test]
-    fn a_number_that_jumps_waits_for_the_line_behind_it_and_so_does_all_from_there() {
+    fn sequence_jump_is_deferred_until_next_line() {
         let before = [tags(1), "garbage\n".to_owned()].concat();
         let lines = [before.clone(), tags(400_000), "more\n".to_owned()].concat();
-        let waits = sift(lines.as_bytes(), 0, Behind::Unknown);
-        assert_eq!((sequences(&waits), waits.skipped.len()), (vec![1], 1));
-        assert_eq!(waits.waits_from, Some(before.len()));
+        let deferred = build_batch(lines.as_bytes(), 0, Lookahead::Unknown);
+        assert_eq!((sequences(&deferred), deferred.skipped.len()), (vec![1], 1));
+        assert_eq!(deferred.deferred_from, Some(before.len()));
         let rest = &lines.as_bytes()[before.len()..];
-        let judged = |behind| {
-            let sifted = sift(rest, 1, behind);
-            assert_eq!(sifted.waits_from, None);
-            sequences(&sifted)
+        let sent_with = |lookahead| {
+            let batch = build_batch(rest, 1, lookahead);
+            assert_eq!(batch.deferred_from, None);
+            sequences(&batch)
         };
-        assert_eq!(judged(Behind::Sequence(3)), [0; 0], "damaged");
-        assert_eq!(judged(Behind::Sequence(400_001)), [2, 400_000]);
-        assert_eq!(judged(Behind::Nothing), [2, 400_000], "it passes nothing");
+        assert_eq!(sent_with(Lookahead::Sequence(3)), [0; 0], "damaged");
+        assert_eq!(sent_with(Lookahead::Sequence(400_001)), [2, 400_000]);
+        assert_eq!(sent_with(Lookahead::End), [2, 400_000], "it passes nothing");
         // No line behind this one could prove it.
-        let absurd = sift(tags(u64::MAX).as_bytes(), 1, Behind::Unknown);
-        assert_eq!((absurd.waits_from, absurd.skipped.len()), (None, 1));
+        let absurd = build_batch(tags(u64::MAX).as_bytes(), 1, Lookahead::Unknown);
+        assert_eq!((absurd.deferred_from, absurd.skipped.len()), (None, 1));
     }
 
     #[test]
-    fn only_records_that_refer_to_refused_bytes_are_replaced_each_in_its_place() {
+    fn replaces_only_records_that_reference_rejected_file() {
         let hash = "a".repeat(64);
         let lines = format!(
             "garbage\n{{\"s\":1,\"k\":\"params\",\"params\":{{\"x\":\"{hash}\"}}}}\n{{\"s\":2,\"k\":\"artifact\",\"sha256\":\"{hash}\"}}\n"
         );
-        let mut sifted = sift(lines.as_bytes(), 0, Behind::Unknown);
-        sifted.without(&hash, "damaged");
-        assert_eq!(sequences(&sifted), [1, 2]);
-        let text = String::from_utf8(sifted.lines).unwrap();
+        let mut batch = build_batch(lines.as_bytes(), 0, Lookahead::Unknown);
+        batch.mark_file_rejected(&hash, "damaged");
+        assert_eq!(sequences(&batch), [1, 2]);
+        let text = String::from_utf8(batch.lines).unwrap();
         assert_eq!(text.matches("\"k\":\"lost\"").count(), 1, "{text}");
         assert!(text.contains("params"));
-        assert_eq!(sifted.skipped[1].line, 2);
+        assert_eq!(batch.skipped[1].line, 2);
     }
 
     #[test]
-    fn what_is_stored_is_not_sent_again_and_a_line_too_long_is_told_of() {
+    fn omits_stored_lines_and_reports_oversized_line() {
         let long = format!(
             "{{\"s\":4,\"k\":\"tags\",\"x\":\"{}\"}}\n",
-            "x".repeat(LONGEST_RECORD_BYTES)
+            "x".repeat(MAX_RECORD_BYTES)
         );
         let lines = [tags(2), tags(3), long, tags(5)].concat();
-        let sifted = sift(lines.as_bytes(), 2, Behind::Unknown);
-        assert_eq!(sequences(&sifted), [3, 4, 5]);
-        assert!(sifted.lines.len() < 1000);
-        assert_eq!(sifted.skipped.len(), 1);
+        let batch = build_batch(lines.as_bytes(), 2, Lookahead::Unknown);
+        assert_eq!(sequences(&batch), [3, 4, 5]);
+        assert!(batch.lines.len() < 1000);
+        assert_eq!(batch.skipped.len(), 1);
     }
 }

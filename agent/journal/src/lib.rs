@@ -8,8 +8,10 @@ mod reader;
 mod sender;
 mod spool;
 
-pub use batch::{Sifted, Skipped, checkpoint_files, files_of, last_checkpoint_us, lost};
+pub use batch::{
+    RecordBatch, SkippedLine, checkpoint_files, last_checkpoint_us, lost_record, referenced_files,
+};
 pub use cap_std::fs::Dir;
-pub use reader::{Piece, is_writer};
+pub use reader::{JournalChunk, is_writer};
 pub use sender::{Appended, Destination, SendError, Sender};
 pub use spool::{Record, Writer, writers};

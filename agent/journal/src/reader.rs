@@ -2,17 +2,17 @@
 //!
 //! The folder may be a workload's own, which can lay links and pipes there.
 
-use crate::batch::{Behind, Sifted, Skipped, lost, sift};
+use crate::batch::{Lookahead, RecordBatch, SkippedLine, build_batch, lost_record};
 use agent_host::beneath;
 use cap_std::fs::Dir;
-use platform_spec::journal::{LONGEST_RECORD_BYTES, sequence_of, too_long};
+use platform_spec::journal::{MAX_RECORD_BYTES, sequence_of, too_long_message};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
 /// Read and sent at once, unless one line is longer: the store takes 4 MiB a call, and answers small ones sooner.
 pub(crate) const READ_BYTES: u64 = 1 << 20;
 /// A line that does not end within so much has no end.
-const LONGEST_PASSED_BYTES: u64 = 256 << 20;
+const MAX_SCAN_BYTES: u64 = 256 << 20;
 /// In a writer's folder: it appends nothing more.
 pub(crate) const CLOSED: &str = "closed";
 
@@ -27,11 +27,11 @@ pub struct Cursor {
 
 /// Lines that follow each other, ready to be sent.
 #[derive(Debug)]
-pub struct Piece {
+pub struct JournalChunk {
     /// Name of the segment that they stand in.
     pub name: String,
     /// The lines, and what was kept back.
-    pub sifted: Sifted,
+    pub batch: RecordBatch,
     segment: u64,
     /// Where it begins in its segment, and where the next begins.
     begin: u64,
@@ -70,29 +70,29 @@ impl Cursor {
     }
 
     /// The next lines that can be judged, if any. `ended` says that nothing more is written.
-    pub fn next(&self, folder: &Dir, ended: bool) -> io::Result<Option<Piece>> {
+    pub fn next(&self, folder: &Dir, ended: bool) -> io::Result<Option<JournalChunk>> {
         // Asked first: what is found after this is then all there will be.
         let ended = ended || folder.exists(CLOSED);
         let Some(read) = read_lines(folder, self.segment, self.offset)? else {
             return Ok(None);
         };
-        let mut sifted = read.sift(self.watermark, Behind::Unknown);
-        if sifted.waits_from.is_some() {
-            let behind = match sequence_behind(folder, read.segment, read.end)? {
-                Some(sequence) => Behind::Sequence(sequence),
-                None if ended => Behind::Nothing,
-                None => Behind::Unknown,
+        let mut batch = read.to_batch(self.watermark, Lookahead::Unknown);
+        if batch.deferred_from.is_some() {
+            let lookahead = match next_sequence(folder, read.segment, read.end)? {
+                Some(sequence) => Lookahead::Sequence(sequence),
+                None if ended => Lookahead::End,
+                None => Lookahead::Unknown,
             };
-            sifted = read.sift(self.watermark, behind);
+            batch = read.to_batch(self.watermark, lookahead);
         }
-        let end = match sifted.waits_from {
+        let end = match batch.deferred_from {
             Some(0) => return Ok(None),
-            Some(judged) => read.begin + judged as u64,
+            Some(length) => read.begin + length as u64,
             None => read.end,
         };
-        Ok(Some(Piece {
+        Ok(Some(JournalChunk {
             name: read.name,
-            sifted,
+            batch,
             segment: read.segment,
             begin: read.begin,
             end,
@@ -100,13 +100,13 @@ impl Cursor {
     }
 
     /// Goes on behind a piece.
-    pub fn pass(&mut self, piece: &Piece) {
-        self.segment = piece.segment;
-        self.offset = piece.end;
+    pub fn advance(&mut self, chunk: &JournalChunk) {
+        self.segment = chunk.segment;
+        self.offset = chunk.end;
     }
 
     /// Removes the segments that lie behind it; the newest stays, the writer may still append to it.
-    pub fn remove_passed(&self, folder: &Dir) -> io::Result<()> {
+    pub fn remove_consumed(&self, folder: &Dir) -> io::Result<()> {
         for (number, name) in segments(folder)? {
             if number < self.segment {
                 folder.remove_file(name)?;
@@ -116,23 +116,23 @@ impl Cursor {
     }
 }
 
-impl Piece {
+impl JournalChunk {
     /// Number in its segment of a line that was kept back, from 1.
-    pub fn line_number(&self, folder: &Dir, skipped: &Skipped) -> io::Result<u64> {
+    pub fn line_number(&self, folder: &Dir, skipped: &SkippedLine) -> io::Result<u64> {
         let mut before = beneath::open(folder, &self.name)?.take(self.begin);
-        let mut part = vec![0; 64 << 10];
+        let mut buffer = vec![0; 64 << 10];
         let mut line = 1 + skipped.line as u64;
         loop {
-            match before.read(&mut part)? {
+            match before.read(&mut buffer)? {
                 0 => return Ok(line),
-                read => line += part[..read].iter().filter(|byte| **byte == b'\n').count() as u64,
+                read => line += buffer[..read].iter().filter(|byte| **byte == b'\n').count() as u64,
             }
         }
     }
 }
 
 /// Whole lines of a journal as they lie on the disk.
-struct Lines {
+struct RawLines {
     /// Of the segment.
     name: String,
     segment: u64,
@@ -143,17 +143,17 @@ struct Lines {
     too_long: bool,
 }
 
-impl Lines {
-    fn sift(&self, after: u64, behind: Behind) -> Sifted {
+impl RawLines {
+    fn to_batch(&self, after: u64, lookahead: Lookahead) -> RecordBatch {
         if self.too_long {
-            one_too_long(&self.content, self.end - self.begin, after, behind)
+            oversized_batch(&self.content, self.end - self.begin, after, lookahead)
         } else {
-            sift(&self.content, after, behind)
+            build_batch(&self.content, after, lookahead)
         }
     }
 
     /// The first sequence in it.
-    fn sequence(&self) -> Option<u64> {
+    fn first_sequence(&self) -> Option<u64> {
         if self.too_long {
             return sequence_of(&self.content);
         }
@@ -163,10 +163,10 @@ impl Lines {
 }
 
 /// The first sequence from this place on.
-fn sequence_behind(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<u64>> {
+fn next_sequence(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<u64>> {
     let (mut segment, mut offset) = (segment, offset);
     while let Some(read) = read_lines(folder, segment, offset)? {
-        if let Some(sequence) = read.sequence() {
+        if let Some(sequence) = read.first_sequence() {
             return Ok(Some(sequence));
         }
         (segment, offset) = (read.segment, read.end);
@@ -175,7 +175,7 @@ fn sequence_behind(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option
 }
 
 /// The next whole lines from this place on, if any.
-fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<Lines>> {
+fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<RawLines>> {
     let segments = segments(folder)?;
     let newest = segments.last().map(|(number, _)| *number);
     for (number, name) in segments {
@@ -188,20 +188,20 @@ fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<Line
             opened => opened?,
         };
         // A disk that has cut the file may have cut it before this place: what is written since would never be read.
-        let is_begun = number == segment && offset <= file.metadata()?.len();
-        let begin = if is_begun { offset } else { 0 };
+        let can_resume = number == segment && offset <= file.metadata()?.len();
+        let begin = if can_resume { offset } else { 0 };
         file.seek(SeekFrom::Start(begin))?;
         let mut lines = Vec::new();
         (&file).take(READ_BYTES).read_to_end(&mut lines)?;
         // A line longer than one read: go on to its end, as far as a call may carry.
-        while !lines.contains(&b'\n') && lines.len() < LONGEST_RECORD_BYTES {
+        while !lines.contains(&b'\n') && lines.len() < MAX_RECORD_BYTES {
             if (&file).take(READ_BYTES).read_to_end(&mut lines)? == 0 {
                 break;
             }
         }
-        let whole = lines.iter().rposition(|byte| *byte == b'\n');
-        let too_long = whole.is_none() && lines.len() >= LONGEST_RECORD_BYTES;
-        let bytes = match whole {
+        let last_newline = lines.iter().rposition(|byte| *byte == b'\n');
+        let too_long = last_newline.is_none() && lines.len() >= MAX_RECORD_BYTES;
+        let bytes = match last_newline {
             Some(end) => {
                 lines.truncate(end + 1);
                 lines.len() as u64
@@ -209,12 +209,12 @@ fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<Line
             None if too_long => match to_line_end(&mut file)? {
                 Some(rest_bytes) => lines.len() as u64 + rest_bytes,
                 // Nobody writes into an earlier one again.
-                None if Some(number) != newest => return Err(without_end()),
+                None if Some(number) != newest => return Err(unterminated_line()),
                 None => continue,
             },
             None => continue,
         };
-        return Ok(Some(Lines {
+        return Ok(Some(RawLines {
             segment: number,
             begin,
             end: begin + bytes,
@@ -228,41 +228,41 @@ fn read_lines(folder: &Dir, segment: u64, offset: u64) -> io::Result<Option<Line
 
 /// Bytes up to and with the next newline; none when the line is not whole yet.
 fn to_line_end(file: &mut File) -> io::Result<Option<u64>> {
-    let mut part = vec![0; 64 << 10];
-    let mut passed = 0;
+    let mut buffer = vec![0; 64 << 10];
+    let mut scanned = 0;
     loop {
-        let read = file.read(&mut part)?;
+        let read = file.read(&mut buffer)?;
         if read == 0 {
             return Ok(None);
         }
-        if let Some(end) = part[..read].iter().position(|byte| *byte == b'\n') {
-            return Ok(Some(passed + end as u64 + 1));
+        if let Some(end) = buffer[..read].iter().position(|byte| *byte == b'\n') {
+            return Ok(Some(scanned + end as u64 + 1));
         }
-        passed += read as u64;
-        if passed > LONGEST_PASSED_BYTES {
-            return Err(without_end());
+        scanned += read as u64;
+        if scanned > MAX_SCAN_BYTES {
+            return Err(unterminated_line());
         }
     }
 }
 
-fn without_end() -> io::Error {
+fn unterminated_line() -> io::Error {
     io::Error::new(io::ErrorKind::FileTooLarge, "it has a line without an end")
 }
 
 /// What stands for a line of which only the beginning was read.
-fn one_too_long(beginning: &[u8], bytes: u64, after: u64, behind: Behind) -> Sifted {
-    let why = too_long(bytes - 1);
+fn oversized_batch(beginning: &[u8], bytes: u64, after: u64, lookahead: Lookahead) -> RecordBatch {
+    let reason = too_long_message(bytes - 1);
     let sequence = sequence_of(beginning);
-    let line = sequence.map(|sequence| lost(sequence, sequence, &why) + "\n");
-    let mut sifted = sift(line.unwrap_or_default().as_bytes(), after, behind);
-    if sifted.waits_from.is_none() {
-        sifted.skipped.push(Skipped {
+    let line = sequence.map(|sequence| lost_record(sequence, sequence, &reason) + "\n");
+    let mut batch = build_batch(line.unwrap_or_default().as_bytes(), after, lookahead);
+    if batch.deferred_from.is_none() {
+        batch.skipped.push(SkippedLine {
             line: 0,
             sequence,
-            why,
+            reason,
         });
     }
-    sifted
+    batch
 }
 
 #[cfg(test)]
@@ -271,34 +271,34 @@ mod tests {
     use std::fs;
     use tempfile::TempDir;
 
-    fn at(folder: &TempDir) -> Dir {
+    fn open_dir(folder: &TempDir) -> Dir {
         beneath::root(folder.path()).unwrap().unwrap()
     }
 
     #[test]
-    fn a_torn_last_line_waits() {
+    fn partial_last_line_is_deferred() {
         let folder = tempfile::tempdir().unwrap();
         let text = tags(1..=2) + "{\"s\":3";
         fs::write(folder.path().join("00000001.ndjson"), &text).unwrap();
-        let piece = Cursor::default()
-            .next(&at(&folder), false)
+        let chunk = Cursor::default()
+            .next(&open_dir(&folder), false)
             .unwrap()
             .unwrap();
-        assert_eq!(piece.sifted.last_sequence, 2);
+        assert_eq!(chunk.batch.last_sequence, 2);
         let mut cursor = Cursor::after(2);
-        cursor.pass(&piece);
-        assert!(cursor.next(&at(&folder), false).unwrap().is_none());
+        cursor.advance(&chunk);
+        assert!(cursor.next(&open_dir(&folder), false).unwrap().is_none());
     }
 
     /// The sequences that are sent, and how many lines are skipped, until nothing is left to judge.
     fn sent(folder: &TempDir, cursor: &mut Cursor, ended: bool) -> (Vec<u64>, usize) {
         let (mut sequences, mut skipped) = (Vec::new(), 0);
-        while let Some(piece) = cursor.next(&at(folder), ended).unwrap() {
-            let mut lines = piece.sifted.lines.split(|byte| *byte == b'\n');
+        while let Some(chunk) = cursor.next(&open_dir(folder), ended).unwrap() {
+            let mut lines = chunk.batch.lines.split(|byte| *byte == b'\n');
             sequences.extend(lines.by_ref().filter_map(sequence_of));
-            skipped += piece.sifted.skipped.len();
-            cursor.pass(&piece);
-            cursor.watermark = piece.sifted.last_sequence;
+            skipped += chunk.batch.skipped.len();
+            cursor.advance(&chunk);
+            cursor.watermark = chunk.batch.last_sequence;
         }
         (sequences, skipped)
     }
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_number_on_the_last_line_of_a_live_journal_swallows_none_of_those_written_later() {
+    fn corrupt_last_sequence_does_not_hide_later_records() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("00000001.ndjson");
         let damaged = tags([400_000]);
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_on_the_last_line_is_told_of_once_its_writer_is_closed_or_its_attempt_has_ended() {
+    fn trailing_gap_is_reported_once_writer_finishes() {
         for closed in [false, true] {
             let folder = tempfile::tempdir().unwrap();
             let mut cursor = Cursor::default();
@@ -343,9 +343,9 @@ mod tests {
     }
 
     #[test]
-    fn a_line_too_long_for_any_call_is_passed_by_and_told_of_in_its_place() {
+    fn oversized_line_is_skipped_and_reported() {
         let folder = tempfile::tempdir().unwrap();
-        let long = "x".repeat(LONGEST_RECORD_BYTES + (1 << 20));
+        let long = "x".repeat(MAX_RECORD_BYTES + (1 << 20));
         let text = format!(
             "{{\"s\":1,\"k\":\"tags\",\"x\":\"{long}\"}}\n{long}\n{{\"s\":2,\"k\":\"tags\",\"tags\":{{}}}}\n{long}"
         );
@@ -354,18 +354,18 @@ mod tests {
         let mut cursor = Cursor::default();
         let mut sequences = Vec::new();
         let mut lines = Vec::new();
-        while let Some(piece) = cursor.next(&at(&folder), false).unwrap() {
+        while let Some(chunk) = cursor.next(&open_dir(&folder), false).unwrap() {
             sequences.extend(
-                piece
-                    .sifted
+                chunk
+                    .batch
                     .lines
                     .split(|byte| *byte == b'\n')
                     .filter_map(sequence_of),
             );
-            let skipped = piece.sifted.skipped.first();
-            lines.extend(skipped.map(|line| piece.line_number(&at(&folder), line).unwrap()));
-            cursor.pass(&piece);
-            cursor.watermark = piece.sifted.last_sequence;
+            let skipped = chunk.batch.skipped.first();
+            lines.extend(skipped.map(|line| chunk.line_number(&open_dir(&folder), line).unwrap()));
+            cursor.advance(&chunk);
+            cursor.watermark = chunk.batch.last_sequence;
         }
         assert_eq!(sequences, [1, 2]);
         assert_eq!(lines, [1, 2]);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn only_folders_of_writers_are_read() {
+    fn recognizes_only_writer_folder_names() {
         assert!(is_writer("w-0123456789abcdef"));
         assert!(!is_writer("files") && !is_writer("w-1") && !is_writer("agent-1-0"));
     }

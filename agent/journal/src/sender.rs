@@ -1,7 +1,7 @@
 //! Sends one writer's records in order, and keeps the acknowledged position on disk so that any sender can resume.
 
-use crate::batch::Sifted;
-use crate::reader::{Cursor, Piece, READ_BYTES, segments};
+use crate::batch::RecordBatch;
+use crate::reader::{Cursor, JournalChunk, READ_BYTES, segments};
 use agent_host::beneath;
 use cap_std::fs::Dir;
 use platform_spec::journal::sequence_of;
@@ -17,17 +17,19 @@ pub trait Destination {
     type Error;
 
     /// Uploads the files that the records refer to. Marks a record as lost if the store will never accept its file.
-    fn upload_files(&mut self, batch: &mut Sifted)
-    -> impl Future<Output = Result<(), Self::Error>>;
+    fn upload_files(
+        &mut self,
+        batch: &mut RecordBatch,
+    ) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Appends the records. An empty batch only queries the watermark.
     fn append(
         &mut self,
-        batch: &mut Sifted,
+        batch: &mut RecordBatch,
     ) -> impl Future<Output = Result<Appended, SendError<Self::Error>>>;
 
     /// Called once the records of a piece are stored, to report its skipped lines and clean up.
-    fn finish(&mut self, folder: &Dir, piece: &Piece) -> io::Result<()>;
+    fn finish(&mut self, folder: &Dir, chunk: &JournalChunk) -> io::Result<()>;
 }
 
 /// The store's response to an append.
@@ -45,7 +47,7 @@ pub enum SendError<E> {
     /// The store has fewer records than expected. The next call of [`Sender::drain`] resends the missing ones.
     Conflict {
         /// The error message.
-        why: String,
+        reason: String,
         /// The writer's highest stored sequence number.
         watermark: u64,
     },
@@ -79,30 +81,35 @@ impl Sender {
     ) -> Result<(), SendError<D::Error>> {
         let cursor = match &mut self.cursor {
             Some(cursor) => cursor,
-            unset => unset.insert(Cursor::after(match kept_watermark(folder)? {
+            unset => unset.insert(Cursor::after(match saved_watermark(folder)? {
                 Some(watermark) => watermark,
-                None => destination.append(&mut Sifted::default()).await?.watermark,
+                None => {
+                    destination
+                        .append(&mut RecordBatch::default())
+                        .await?
+                        .watermark
+                }
             })),
         };
-        while let Some(mut piece) = cursor.next(folder, ended)? {
-            if piece.sifted.records > 0 {
-                let sent = send(folder, cursor, &mut piece.sifted, destination).await;
+        while let Some(mut chunk) = cursor.next(folder, ended)? {
+            if chunk.batch.records > 0 {
+                let sent = send(folder, cursor, &mut chunk.batch, destination).await;
                 if let Err(SendError::Conflict { watermark, .. }) = sent {
                     *cursor = Cursor::after(watermark);
                 }
                 sent?;
             }
-            destination.finish(folder, &piece)?;
-            cursor.pass(&piece);
+            destination.finish(folder, &chunk)?;
+            cursor.advance(&chunk);
         }
-        Ok(ignore_race(cursor.remove_passed(folder))?)
+        Ok(ignore_race(cursor.remove_consumed(folder))?)
     }
 }
 
 async fn send<D: Destination>(
     folder: &Dir,
     cursor: &mut Cursor,
-    batch: &mut Sifted,
+    batch: &mut RecordBatch,
     destination: &mut D,
 ) -> Result<(), SendError<D::Error>> {
     let uploaded = destination.upload_files(batch).await;
@@ -115,8 +122,8 @@ async fn send<D: Destination>(
     let text = watermark.to_string();
     ignore_race(beneath::replace(folder, WATERMARK, text.as_bytes()))?;
     if watermark < batch.last_sequence {
-        let why = format!("the store accepted no record after {watermark}");
-        return Err(SendError::Conflict { why, watermark });
+        let reason = format!("the store accepted no record after {watermark}");
+        return Err(SendError::Conflict { reason, watermark });
     }
     Ok(())
 }
@@ -138,12 +145,12 @@ pub(crate) fn read_watermark(folder: &Dir) -> Option<u64> {
 
 /// How far the journal was sent, by the disk; none where that cannot be, so that the store has to be asked. By one that
 /// is too low, lines which were sent and removed would be told of as lost, and by one too high others never sent.
-fn kept_watermark(folder: &Dir) -> io::Result<Option<u64>> {
+fn saved_watermark(folder: &Dir) -> io::Result<Option<u64>> {
     let segments = segments(folder)?;
     match read_watermark(folder) {
-        Some(kept) => {
+        Some(saved) => {
             let last = last_sequence(folder, &segments)?;
-            Ok(Some(kept).filter(|kept| last.is_none_or(|last| *kept <= last)))
+            Ok(Some(saved).filter(|saved| last.is_none_or(|last| *saved <= last)))
         }
         None if segments.first().is_some_and(|(number, _)| *number > 1) => Ok(None),
         None => Ok(Some(0)),
@@ -173,14 +180,14 @@ fn last_sequence(folder: &Dir, segments: &[(u64, String)]) -> io::Result<Option<
 
 fn record_results(folder: &Dir, watermark: u64, results: &[String]) -> io::Result<()> {
     #[derive(serde::Deserialize)]
-    struct Answered {
+    struct RecordResult {
         sequence: u64,
     }
     let mut text = String::new();
     for result in results {
         // An answer given again after a break is on disk already.
-        let new = serde_json::from_str::<Answered>(result)
-            .is_ok_and(|answered| answered.sequence > watermark);
+        let new = serde_json::from_str::<RecordResult>(result)
+            .is_ok_and(|parsed| parsed.sequence > watermark);
         if new {
             text.push_str(result);
             text.push('\n');
@@ -208,8 +215,8 @@ mod tests {
     }
 
     #[test]
-    fn a_watermark_that_cannot_be_is_asked_of_the_store() {
-        let kept = |segments: &[(&str, String)], watermark: Option<&str>| {
+    fn implausible_saved_watermark_is_discarded() {
+        let saved = |segments: &[(&str, String)], watermark: Option<&str>| {
             let folder = tempfile::tempdir().unwrap();
             for (name, lines) in segments {
                 fs::write(folder.path().join(name), lines).unwrap();
@@ -217,11 +224,11 @@ mod tests {
             if let Some(watermark) = watermark {
                 fs::write(folder.path().join(WATERMARK), watermark).unwrap();
             }
-            kept_watermark(&open(&folder)).unwrap()
+            saved_watermark(&open(&folder)).unwrap()
         };
         let first = ("00000001.ndjson", tags(1..=9) + "{\"s\":10,");
         let second = ("00000002.ndjson", tags(10..=12));
-        let begun = ("00000003.ndjson", String::new());
+        let empty = ("00000003.ndjson", String::new());
         for (segments, watermark, expected) in [
             (vec![first.clone()], None, Some(0)),
             (vec![first.clone()], Some(""), Some(0)),
@@ -229,12 +236,12 @@ mod tests {
             (vec![first.clone()], Some("10"), None),
             (vec![second.clone()], Some("\0\0"), None),
             (vec![second.clone()], None, None),
-            (vec![second.clone(), begun.clone()], Some("12"), Some(12)),
-            (vec![second, begun.clone()], Some("92"), None),
-            (vec![begun], Some("12"), Some(12)),
+            (vec![second.clone(), empty.clone()], Some("12"), Some(12)),
+            (vec![second, empty.clone()], Some("92"), None),
+            (vec![empty], Some("12"), Some(12)),
             (vec![], Some("12"), Some(12)),
         ] {
-            let found = kept(&segments, watermark);
+            let found = saved(&segments, watermark);
             assert_eq!(found, expected, "{segments:?} {watermark:?}");
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! This follows links, so the agent must not use it on a workload's spool.
 
-use crate::batch::Sifted;
+use crate::batch::RecordBatch;
 use crate::reader::{CLOSED, Cursor, is_writer, segments};
 use crate::sender::read_watermark;
 use agent_host::beneath;
@@ -15,7 +15,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-const DIED: &str = "the process ended without closing the run";
+const UNCLOSED_RUN_ERROR: &str = "the process ended without closing the run";
 
 /// One writer of one run.
 #[derive(Debug)]
@@ -176,16 +176,16 @@ impl Writer {
         let mut cursor = Cursor::after(self.watermark());
         let mut count = 0;
         // As if it wrote no more: what it adds meanwhile is counted nowhere.
-        while let Some(piece) = cursor.next(&folder, true)? {
-            count += piece.sifted.records;
-            cursor.pass(&piece);
-            cursor.watermark = piece.sifted.last_sequence;
+        while let Some(chunk) = cursor.next(&folder, true)? {
+            count += chunk.batch.records;
+            cursor.advance(&chunk);
+            cursor.watermark = chunk.batch.last_sequence;
         }
         Ok(count)
     }
 
     /// Deletes the files of a delivered batch. The store has them now, even if a later record names them again.
-    pub fn remove_files(&self, batch: &Sifted) {
+    pub fn remove_files(&self, batch: &RecordBatch) {
         for (address, _) in Record::with_files(&batch.lines).flat_map(|record| record.files()) {
             let _ = fs::remove_file(self.files().join(address));
         }
@@ -225,7 +225,7 @@ impl Writer {
         )?;
         if let Some(last) = self.unclosed(segments)? {
             // It lived at least until it last wrote.
-            let close = serde_json::json!({"s": last + 1, "k": "close", "status": "failed", "error": DIED, "ended_us": written_us});
+            let close = serde_json::json!({"s": last + 1, "k": "close", "status": "failed", "error": UNCLOSED_RUN_ERROR, "ended_us": written_us});
             file.seek(SeekFrom::End(0))?;
             file.write_all(format!("{close}\n").as_bytes())?;
         }
@@ -237,8 +237,8 @@ impl Writer {
     /// The last sequence, when this writer opened the run, never closed it, and nobody resumed it.
     fn unclosed(&self, segments: &[(u64, PathBuf)]) -> io::Result<Option<u64>> {
         // Where the first segment is gone it was delivered, and with it the record of opening.
-        let is_whole = segments.first().is_some_and(|(number, _)| *number == 1);
-        let (mut last, mut opened, mut closed) = (self.watermark(), !is_whole, false);
+        let has_first_segment = segments.first().is_some_and(|(number, _)| *number == 1);
+        let (mut last, mut opened, mut closed) = (self.watermark(), !has_first_segment, false);
         for (_, segment) in segments {
             let content = fs::read(segment)?;
             for record in Record::parse_all(&content) {
@@ -269,7 +269,7 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Appended, Destination, Piece, SendError, Sender};
+    use crate::{Appended, Destination, JournalChunk, SendError, Sender};
     use futures::FutureExt as _;
 
     const OPEN: &str =
@@ -288,7 +288,7 @@ mod tests {
     }
 
     /// Records what it is sent.
-    struct Store<'a> {
+    struct FakeStore<'a> {
         writer: &'a Writer,
         records: Vec<Record>,
         skipped: Vec<String>,
@@ -296,7 +296,7 @@ mod tests {
         response: Option<Result<Appended, SendError<()>>>,
     }
 
-    impl<'a> Store<'a> {
+    impl<'a> FakeStore<'a> {
         fn new(writer: &'a Writer) -> Self {
             Self {
                 writer,
@@ -315,31 +315,32 @@ mod tests {
         }
     }
 
-    impl Destination for Store<'_> {
+    impl Destination for FakeStore<'_> {
         type Error = ();
 
-        async fn upload_files(&mut self, _: &mut Sifted) -> Result<(), ()> {
+        async fn upload_files(&mut self, _: &mut RecordBatch) -> Result<(), ()> {
             Ok(())
         }
 
-        async fn append(&mut self, batch: &mut Sifted) -> Result<Appended, SendError<()>> {
+        async fn append(&mut self, batch: &mut RecordBatch) -> Result<Appended, SendError<()>> {
             self.records.extend(Record::parse_all(&batch.lines));
             self.response
                 .take()
                 .unwrap_or(Ok(stored(batch.last_sequence)))
         }
 
-        fn finish(&mut self, folder: &Dir, piece: &Piece) -> io::Result<()> {
-            for skipped in piece
-                .sifted
+        fn finish(&mut self, folder: &Dir, chunk: &JournalChunk) -> io::Result<()> {
+            for skipped in chunk
+                .batch
                 .skipped
                 .iter()
                 .filter(|line| line.sequence.is_none())
             {
-                let line = piece.line_number(folder, skipped)?;
-                self.skipped.push(format!("line {line}: {}", skipped.why));
+                let line = chunk.line_number(folder, skipped)?;
+                self.skipped
+                    .push(format!("line {line}: {}", skipped.reason));
             }
-            self.writer.remove_files(&piece.sifted);
+            self.writer.remove_files(&chunk.batch);
             Ok(())
         }
     }
@@ -352,21 +353,21 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_whose_process_died_is_closed_as_failed_and_its_torn_line_cut() {
+    fn dead_writer_is_truncated_and_closed_as_failed() {
         let spool = spool(&[&format!(
             "{OPEN}\n{{\"s\":2,\"k\":\"tags\",\"tags\":{{}}}}\n{{\"s\":3,\"k\":"
         )]);
         let writer = writers(spool.path()).unwrap().remove(0);
         assert_eq!(writer.unsent().unwrap(), 2);
         assert!(writer.end_if_dead());
-        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        let (mut store, mut sender) = (FakeStore::new(&writer), Sender::default());
         assert_eq!(store.drain(&mut sender).unwrap(), [1, 2, 3]);
         assert_eq!(store.records[2].kind(), "close");
         assert!(writer.folder.join("closed").exists());
     }
 
     #[test]
-    fn a_living_writer_is_left_alone() {
+    fn live_writer_is_not_closed() {
         let spool = spool(&[&format!("{OPEN}\n")]);
         let writer = writers(spool.path()).unwrap().remove(0);
         let held = File::open(writer.folder.join("00000001.ndjson")).unwrap();
@@ -376,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn delivered_segments_and_files_are_deleted_and_the_place_is_kept() {
+    fn delivery_deletes_segments_and_files_and_saves_watermark() {
         let sha256 = "a".repeat(64);
         let artifact =
             format!(r#"{{"s":2,"k":"artifact","path":"x","sha256":"{sha256}","size_bytes":1}}"#);
@@ -387,7 +388,7 @@ mod tests {
         let writer = writers(spool.path()).unwrap().remove(0);
         fs::create_dir_all(writer.files()).unwrap();
         fs::write(writer.files().join(&sha256), "b").unwrap();
-        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        let (mut store, mut sender) = (FakeStore::new(&writer), Sender::default());
         assert_eq!(store.drain(&mut sender).unwrap(), [1, 2, 3]);
         assert!(!writer.files().join(&sha256).exists());
         let left = writer.segments();
@@ -401,12 +402,12 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_sent_again_from_where_the_store_stands() {
+    fn resends_from_store_watermark() {
         let lines: String = (1..=4)
             .map(|s| format!("{{\"s\":{s},\"k\":\"tags\",\"tags\":{{}}}}\n"))
             .collect();
         let conflict = SendError::Conflict {
-            why: String::new(),
+            reason: String::new(),
             watermark: 2,
         };
         for (response, resent) in [
@@ -416,7 +417,7 @@ mod tests {
         ] {
             let spool = spool(&[&lines]);
             let writer = writers(spool.path()).unwrap().remove(0);
-            let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+            let (mut store, mut sender) = (FakeStore::new(&writer), Sender::default());
             store.response = Some(response);
             assert!(store.drain(&mut sender).is_err());
             assert_eq!(store.records.len(), 4);
@@ -425,16 +426,16 @@ mod tests {
     }
 
     #[test]
-    fn a_watermark_past_the_last_record_skips_nothing() {
+    fn watermark_past_last_record_skips_nothing() {
         let spool = spool(&[&format!("{OPEN}\n")]);
         let writer = writers(spool.path()).unwrap().remove(0);
         fs::write(writer.folder.join("watermark"), "95").unwrap();
-        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        let (mut store, mut sender) = (FakeStore::new(&writer), Sender::default());
         assert_eq!(store.drain(&mut sender).unwrap(), [1]);
     }
 
     #[test]
-    fn a_line_that_can_never_be_sent_is_told_of_and_those_behind_it_are_sent() {
+    fn invalid_line_is_reported_and_later_lines_are_sent() {
         let tags = |s: u64| format!("{{\"s\":{s},\"k\":\"tags\",\"tags\":{{}}}}\n");
         let spool = spool(&[
             &format!("{}garbage\n", tags(1)),
@@ -442,7 +443,7 @@ mod tests {
         ]);
         let writer = writers(spool.path()).unwrap().remove(0);
         assert_eq!(writer.unsent().unwrap(), 4);
-        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        let (mut store, mut sender) = (FakeStore::new(&writer), Sender::default());
         assert_eq!(store.drain(&mut sender).unwrap(), [1, 2, 3, 4]);
         let first = &store.skipped[0];
         assert!(
@@ -454,12 +455,12 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_jumps_waits_for_the_line_behind_it_while_its_writer_lives() {
+    fn sequence_jump_is_deferred_while_writer_is_alive() {
         let tags = |s: u64| format!("{{\"s\":{s},\"k\":\"tags\",\"tags\":{{}}}}\n");
         let spool = spool(&[&[tags(1), tags(400_000)].concat()]);
         let writer = writers(spool.path()).unwrap().remove(0);
         assert_eq!(writer.unsent().unwrap(), 3, "were nothing to follow");
-        let (mut store, mut sender) = (Store::new(&writer), Sender::default());
+        let (mut store, mut sender) = (FakeStore::new(&writer), Sender::default());
         assert_eq!(store.drain(&mut sender).unwrap(), [1]);
         assert!(store.drain(&mut sender).unwrap().is_empty() && store.skipped.is_empty());
         fs::write(

@@ -20,9 +20,9 @@ pub const HOME: &str = "platform";
 /// Name of the socket in its folder.
 pub const SOCKET: &str = "socket";
 /// Connections that are passed on at once. Each takes two file descriptors of the agent.
-const MOST_CONNECTIONS: usize = 256;
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
-const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const MAX_CONNECTIONS: usize = 256;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How to reach the coordinators. It changes when the cluster's membership does.
 pub trait Coordinators: std::fmt::Debug + Send + Sync {
@@ -30,12 +30,12 @@ pub trait Coordinators: std::fmt::Debug + Send + Sync {
     fn urls(&self) -> String;
 
     /// The certificate authority that signs their certificates, if they use TLS.
-    fn authority(&self) -> Option<String>;
+    fn ca_certificate(&self) -> Option<String>;
 }
 
 /// Makes [`HOME`] in the folder of an attempt, with what `platform login` would write: `client.json`, with the run's token.
 /// `socket` is the way to the coordinators as the run sees it, if it has no other. Safe to repeat.
-pub fn introduce(
+pub fn write_client_config(
     coordinators: &dyn Coordinators,
     attempt: &Path,
     token: &str,
@@ -50,8 +50,8 @@ pub fn introduce(
         return Ok(());
     }
     let mut client = serde_json::json!({ "url": coordinators.urls(), "token": token });
-    if let Some(authority) = coordinators.authority() {
-        client["authority"] = authority.into();
+    if let Some(ca_certificate) = coordinators.ca_certificate() {
+        client["authority"] = ca_certificate.into();
     }
     if let Some(socket) = socket {
         client["socket"] = socket.to_string_lossy().into();
@@ -101,29 +101,29 @@ impl ApiSocket {
 async fn serve(listener: UnixListener, coordinators: Arc<dyn Coordinators>) {
     let mut connections = JoinSet::new();
     // A coordinator that takes connections may be cut off from the others, so each connection begins with the next one.
-    for turn in 0.. {
+    for start in 0.. {
         while connections.try_join_next().is_some() {}
-        if connections.len() >= MOST_CONNECTIONS {
+        if connections.len() >= MAX_CONNECTIONS {
             connections.join_next().await;
         }
         match listener.accept().await {
-            Ok((run, _)) => drop(connections.spawn(pass_on(run, coordinators.urls(), turn))),
-            Err(_) => tokio::time::sleep(ACCEPT_AGAIN_AFTER).await,
+            Ok((run, _)) => drop(connections.spawn(forward(run, coordinators.urls(), start))),
+            Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
         }
     }
 }
 
 /// If no coordinator answers, the run sees its connection closed and tries again.
-async fn pass_on(mut run: UnixStream, urls: String, turn: usize) {
+async fn forward(mut run: UnixStream, urls: String, start: usize) {
     let addresses = urls.split(',').filter_map(|url| {
         let url: http::Uri = url.trim().parse().ok()?;
         Some(format!("{}:{}", url.host()?, url.port_u16().unwrap_or(80)))
     });
     let addresses: Vec<String> = addresses.collect();
-    for place in 0..addresses.len() {
-        let address = &addresses[(turn + place) % addresses.len()];
+    for offset in 0..addresses.len() {
+        let address = &addresses[(start + offset) % addresses.len()];
         if let Ok(Ok(mut coordinator)) =
-            tokio::time::timeout(CONNECT_WITHIN, TcpStream::connect(address)).await
+            tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await
         {
             let _ = coordinator.set_nodelay(true);
             let _ = tokio::io::copy_bidirectional(&mut run, &mut coordinator).await;

@@ -47,9 +47,9 @@ impl FromStr for Bind {
         };
         let folder = Path::new(folder);
         let mut parts = folder.components();
-        let is_plain = parts.next() == Some(Component::RootDir)
+        let is_normalized = parts.next() == Some(Component::RootDir)
             && parts.all(|part| matches!(part, Component::Normal(_)));
-        if !is_plain {
+        if !is_normalized {
             return Err("it is not a whole path".to_owned());
         }
         check_reserved(folder)?;
@@ -80,7 +80,7 @@ fn check_reserved(folder: &Path) -> Result<(), String> {
 #[derive(Debug, Clone, Default)]
 pub struct Binds {
     /// At the same paths inside.
-    pub shown: Vec<Bind>,
+    pub mounts: Vec<Bind>,
     /// Tokens lie there, and what is other people's.
     pub private: Vec<PathBuf>,
 }
@@ -97,40 +97,50 @@ impl Binds {
 
     /// The same by an engine's own folders, where they are known, and the file systems as its process sees them: a service
     /// has mounts of its own, and none of those obeys programs that make others root.
-    pub fn check_with(&self, engine: &[PathBuf], root: &Path) -> Result<(), String> {
+    pub fn check_with(&self, daemon_folders: &[PathBuf], root: &Path) -> Result<(), String> {
         let is_root = rustix::process::geteuid().is_root();
         let is_nosuid = |folder: &Path| {
             let mount = rustix::fs::statvfs(root.join(folder.strip_prefix("/").unwrap_or(folder)));
             mount.is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::NOSUID))
         };
-        self.judge(engine, |folder| !is_root || is_nosuid(folder))
+        self.validate(daemon_folders, |folder| !is_root || is_nosuid(folder))
     }
 
-    fn judge(&self, engine: &[PathBuf], is_harmless: impl Fn(&Path) -> bool) -> Result<(), String> {
-        let folders: Vec<PathBuf> = self.shown.iter().map(|bind| real(&bind.folder)).collect();
-        for (index, (bind, folder)) in self.shown.iter().zip(&folders).enumerate() {
-            let refused = |why: String| format!("containers cannot be shown {bind}: {why}");
-            check_reserved(folder).map_err(refused)?;
-            let mut private = self.private.iter().chain(engine);
-            if let Some(own) = private.find(|own| overlap(folder, &real(own))) {
-                let own = own.display();
-                return Err(refused(format!(
-                    "{own} is there, which holds what is other people's"
+    fn validate(
+        &self,
+        daemon_folders: &[PathBuf],
+        is_setuid_safe: impl Fn(&Path) -> bool,
+    ) -> Result<(), String> {
+        let folders: Vec<PathBuf> = self
+            .mounts
+            .iter()
+            .map(|bind| resolve_symlinks(&bind.folder))
+            .collect();
+        for (index, (bind, folder)) in self.mounts.iter().zip(&folders).enumerate() {
+            let rejection = |reason: String| format!("containers cannot be shown {bind}: {reason}");
+            check_reserved(folder).map_err(rejection)?;
+            let mut private = self.private.iter().chain(daemon_folders);
+            if let Some(protected) =
+                private.find(|protected| overlap(folder, &resolve_symlinks(protected)))
+            {
+                let protected = protected.display();
+                return Err(rejection(format!(
+                    "{protected} is there, which holds what is other people's"
                 )));
             }
             // Whoever may write into a folder says what lies beneath it.
-            let mut others = self.shown.iter().zip(&folders).enumerate();
-            let clash = others.find(|(number, (other, above))| {
+            let mut others = self.mounts.iter().zip(&folders).enumerate();
+            let conflict = others.find(|(number, (other, ancestor))| {
                 *number != index
-                    && (folder == *above || (other.is_writable && folder.starts_with(above)))
+                    && (folder == *ancestor || (other.is_writable && folder.starts_with(ancestor)))
             });
-            if let Some((_, (other, _))) = clash {
-                return Err(refused(format!(
+            if let Some((_, (other, _))) = conflict {
+                return Err(rejection(format!(
                     "it lies in {other}, which is given as well"
                 )));
             }
-            if bind.is_writable && !is_harmless(folder) {
-                return Err(refused(
+            if bind.is_writable && !is_setuid_safe(folder) {
+                return Err(rejection(
                     "they are root there, and could leave programs that make others root: mount it with nosuid"
                         .to_owned(),
                 ));
@@ -141,7 +151,7 @@ impl Binds {
 }
 
 /// Where symbolic links lead.
-fn real(path: &Path) -> PathBuf {
+fn resolve_symlinks(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
@@ -154,8 +164,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_named_whole_and_none_of_the_systems_own() {
-        for (text, shown) in [
+    fn parse_rejects_relative_and_reserved_paths() {
+        for (text, expected) in [
             ("/data", "/data"),
             ("/data/:ro", "/data"),
             ("/scratch:rw", "/scratch:rw"),
@@ -163,9 +173,9 @@ mod tests {
             ("/home/shared", "/home/shared"),
         ] {
             let bind: Bind = text.parse().unwrap();
-            assert_eq!(bind.to_string(), shown);
+            assert_eq!(bind.to_string(), expected);
         }
-        for wrong in [
+        for invalid in [
             "",
             "data",
             "/data/../etc",
@@ -176,19 +186,19 @@ mod tests {
             "/opt",
             "/platform:rw",
         ] {
-            assert!(wrong.parse::<Bind>().is_err(), "{wrong}");
+            assert!(invalid.parse::<Bind>().is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn what_containers_are_shown_is_looked_at_on_the_machine_as_it_is() {
+    fn validate_resolves_symlinks_and_rejects_unsafe_mounts() {
         // Temporary folders are reserved, so only the links are there. Other paths need not exist, except
         // for the targets of links.
         let links = tempfile::tempdir().unwrap();
         let folder = |name: &str| match name {
             "settings" | "led-there" => links.path().join(name),
-            "scratch" => real(Path::new("/var/cache")),
-            "scratch/deep" => real(Path::new("/var/cache")).join("deep"),
+            "scratch" => resolve_symlinks(Path::new("/var/cache")),
+            "scratch/deep" => resolve_symlinks(Path::new("/var/cache")).join("deep"),
             _ => Path::new("/no-such-folder").join(name),
         };
         let link = |to: &Path, name: &str| std::os::unix::fs::symlink(to, folder(name)).unwrap();
@@ -198,27 +208,27 @@ mod tests {
             folder: folder(name),
             is_writable,
         };
-        let judge = |shown: &[Bind], is_harmless: bool| {
+        let validate = |mounts: &[Bind], is_setuid_safe: bool| {
             let binds = Binds {
-                shown: shown.to_vec(),
+                mounts: mounts.to_vec(),
                 private: vec![folder("own")],
             };
-            binds.judge(&[folder("images")], |_| is_harmless)
+            binds.validate(&[folder("images")], |_| is_setuid_safe)
         };
         let (data, scratch) = (|| bind("data", false), || bind("scratch", true));
-        assert_eq!(judge(&[data(), bind("data/deep", false)], false), Ok(()));
-        assert_eq!(judge(&[data(), scratch()], true), Ok(()));
-        let refused = |shown: &[Bind], is_harmless, why: &str| {
-            let said = judge(shown, is_harmless).unwrap_err();
-            assert!(said.contains(why), "{said}");
+        assert_eq!(validate(&[data(), bind("data/deep", false)], false), Ok(()));
+        assert_eq!(validate(&[data(), scratch()], true), Ok(()));
+        let assert_rejected = |mounts: &[Bind], is_setuid_safe, reason: &str| {
+            let message = validate(mounts, is_setuid_safe).unwrap_err();
+            assert!(message.contains(reason), "{message}");
         };
-        refused(&[scratch()], false, "nosuid");
-        refused(&[bind("settings", false)], true, "/etc is the system's own");
-        refused(&[bind("own", false)], true, "other people's");
-        refused(&[bind("images", false)], true, "other people's");
-        refused(&[data(), data()], true, "given as well");
-        for beneath in ["scratch/deep", "led-there"] {
-            refused(&[bind(beneath, false), scratch()], true, "given as well");
+        assert_rejected(&[scratch()], false, "nosuid");
+        assert_rejected(&[bind("settings", false)], true, "/etc is the system's own");
+        assert_rejected(&[bind("own", false)], true, "other people's");
+        assert_rejected(&[bind("images", false)], true, "other people's");
+        assert_rejected(&[data(), data()], true, "given as well");
+        for nested in ["scratch/deep", "led-there"] {
+            assert_rejected(&[bind(nested, false), scratch()], true, "given as well");
         }
     }
 }

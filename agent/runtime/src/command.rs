@@ -8,11 +8,11 @@ const SHELLS: [&str; 2] = ["bash", "sh"];
 /// Options that such a shell takes without more words, and `o`, which takes one.
 const OPTIONS: &[u8] = b"acefhlouvx";
 /// What it is told to do before all else.
-const WAITS: &str = "trap 'wait; exit 143' TERM; ";
+const SH_TERM_TRAP: &str = "trap 'wait; exit 143' TERM; ";
 /// The same of bash, which would also wait for a `tee` that ends after itself, as in `exec > >(tee log)`.
-const BASH_WAITS: &str = "trap 'for job in $(jobs -p); do wait $job; done; exit 143' TERM; ";
+const BASH_TERM_TRAP: &str = "trap 'for job in $(jobs -p); do wait $job; done; exit 143' TERM; ";
 /// The script is named behind the text.
-const RUNS_FILE: &str = ". \"$0\"";
+const SOURCE_SCRIPT: &str = ". \"$0\"";
 
 /// The command, with a shell that lets what its script has started end well, where it is a shell with a script, in a file
 /// or behind `-c`. Its signals are then for what it has started, too.
@@ -20,38 +20,38 @@ const RUNS_FILE: &str = ". \"$0\"";
 /// Such a shell ends with the first signal otherwise, and what it has started is killed instead of saving its work. This
 /// one runs the script itself, waits for all when it is to end, and hears nothing of a warning, for it would cut short
 /// what it waits for.
-pub fn patient(workload: &Workload) -> Cow<'_, [String]> {
-    let same = Cow::Borrowed(workload.command.as_slice());
+pub fn with_signal_traps(workload: &Workload) -> Cow<'_, [String]> {
+    let unchanged = Cow::Borrowed(workload.command.as_slice());
     let Some((shell, rest)) = workload.command.split_first() else {
-        return same;
+        return unchanged;
     };
     let name = Path::new(shell).file_name().and_then(|name| name.to_str());
-    let (count, is_text) = options(rest);
+    let (count, is_inline) = parse_options(rest);
     let Some((options, [script, arguments @ ..])) = rest.split_at_checked(count) else {
-        return same;
+        return unchanged;
     };
     let is_shell = name.is_some_and(|name| SHELLS.contains(&name));
     if !is_shell || script.is_empty() || script.starts_with(['-', '+']) {
-        return same;
+        return unchanged;
     }
     let warning = workload.warning.as_ref();
-    let deaf = warning.map(|warning| {
+    let ignore_warning = warning.map(|warning| {
         let signal = warning.signal.as_str().trim_start_matches("SIG");
         format!("trap '' {signal}; ")
     });
-    let waits = if name == Some("bash") {
-        BASH_WAITS
+    let term_trap = if name == Some("bash") {
+        BASH_TERM_TRAP
     } else {
-        WAITS
+        SH_TERM_TRAP
     };
-    let begin = format!("{}{waits}", deaf.unwrap_or_default());
-    let script = match is_text {
-        true => vec![format!("{begin}{script}")],
+    let prelude = format!("{}{term_trap}", ignore_warning.unwrap_or_default());
+    let script = match is_inline {
+        true => vec![format!("{prelude}{script}")],
         false => {
             // A name alone would be looked for in PATH.
             let folder = if script.contains('/') { "" } else { "./" };
-            let begin = format!("{begin}{RUNS_FILE}");
-            vec!["-c".to_owned(), begin, format!("{folder}{script}")]
+            let prelude = format!("{prelude}{SOURCE_SCRIPT}");
+            vec!["-c".to_owned(), prelude, format!("{folder}{script}")]
         }
     };
     let words = [shell.clone()].into_iter().chain(options.iter().cloned());
@@ -64,17 +64,17 @@ pub fn patient(workload: &Workload) -> Cow<'_, [String]> {
 }
 
 /// How many of a shell's arguments are options, as `-e` or `-euo pipefail`, and whether the text of a script follows them.
-fn options(arguments: &[String]) -> (usize, bool) {
+fn parse_options(arguments: &[String]) -> (usize, bool) {
     let mut count = 0;
-    let mut is_text = false;
-    while let Some(letters) = arguments.get(count).and_then(|word| word.strip_prefix('-')) {
-        if letters.is_empty() || !letters.bytes().all(|letter| OPTIONS.contains(&letter)) {
+    let mut is_inline = false;
+    while let Some(flags) = arguments.get(count).and_then(|word| word.strip_prefix('-')) {
+        if flags.is_empty() || !flags.bytes().all(|flag| OPTIONS.contains(&flag)) {
             break;
         }
-        is_text |= letters.contains('c');
-        count += 1 + letters.matches('o').count();
+        is_inline |= flags.contains('c');
+        count += 1 + flags.matches('o').count();
     }
-    (count, is_text)
+    (count, is_inline)
 }
 
 #[cfg(test)]
@@ -83,7 +83,7 @@ mod tests {
     use agent_core::{Warning, WarningSignal};
     use std::process::Command;
 
-    fn of(command: &[&str]) -> Workload {
+    fn workload_with(command: &[&str]) -> Workload {
         Workload {
             command: command.iter().map(|word| (*word).to_owned()).collect(),
             ..Workload::default()
@@ -91,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_shell_with_a_script_is_another_one() {
-        for same in [
+    fn only_shell_scripts_are_wrapped() {
+        for unchanged in [
             &["python", "train.py"][..],
             &["bash", "--login", "train.sh"],
             &["bash", "-c"],
@@ -102,37 +102,48 @@ mod tests {
             &["bash"],
             &[],
         ] {
-            let workload = of(same);
-            assert_eq!(patient(&workload), workload.command);
+            let workload = workload_with(unchanged);
+            assert_eq!(with_signal_traps(&workload), workload.command);
         }
-        let mut workload = of(&["/bin/bash", "-eu", "train.sh", "--lr", "1"]);
+        let mut workload = workload_with(&["/bin/bash", "-eu", "train.sh", "--lr", "1"]);
         workload.warning = Some(Warning {
             before_ms: 1,
             signal: WarningSignal::User1,
         });
-        let begin = format!("trap '' USR1; {BASH_WAITS}. \"$0\"");
-        let expected = ["/bin/bash", "-eu", "-c", &begin, "./train.sh", "--lr", "1"];
-        assert_eq!(patient(&workload).into_owned(), expected);
-        let begin = format!("{BASH_WAITS}. \"$0\"");
-        let workload = of(&["bash", "-euo", "pipefail", "in/train.sh"]);
-        let expected = ["bash", "-euo", "pipefail", "-c", &begin, "in/train.sh"];
-        assert_eq!(patient(&workload).into_owned(), expected);
+        let prelude = format!("trap '' USR1; {BASH_TERM_TRAP}. \"$0\"");
+        let expected = [
+            "/bin/bash",
+            "-eu",
+            "-c",
+            &prelude,
+            "./train.sh",
+            "--lr",
+            "1",
+        ];
+        assert_eq!(with_signal_traps(&workload).into_owned(), expected);
+        let prelude = format!("{BASH_TERM_TRAP}. \"$0\"");
+        let workload = workload_with(&["bash", "-euo", "pipefail", "in/train.sh"]);
+        let expected = ["bash", "-euo", "pipefail", "-c", &prelude, "in/train.sh"];
+        assert_eq!(with_signal_traps(&workload).into_owned(), expected);
         let text = "python train.py | tee log";
-        let begin = format!("trap 'wait; exit 143' TERM; {text}");
+        let prelude = format!("trap 'wait; exit 143' TERM; {text}");
         for options in [&["-c"][..], &["-lc"], &["-c", "-o", "pipefail"]] {
             let words = |text| [&["sh"], options, &[text, "name", "-x"]].concat();
-            assert_eq!(patient(&of(&words(text))).into_owned(), words(&begin));
+            assert_eq!(
+                with_signal_traps(&workload_with(&words(text))).into_owned(),
+                words(&prelude)
+            );
         }
     }
 
     #[test]
-    fn a_script_has_its_arguments_and_its_exit_code_as_ever() {
+    fn wrapped_script_keeps_arguments_and_exit_code() {
         let folder = tempfile::tempdir().unwrap();
         let script = "echo \"$0 $# $2\"; false && exit 1; (exit 7)";
         std::fs::write(folder.path().join("a b.sh"), script).unwrap();
         for shell in SHELLS {
-            let workload = of(&[shell, "-e", "a b.sh", "1", "2 3"]);
-            let command = patient(&workload).into_owned();
+            let workload = workload_with(&[shell, "-e", "a b.sh", "1", "2 3"]);
+            let command = with_signal_traps(&workload).into_owned();
             let output = Command::new(&command[0])
                 .args(&command[1..])
                 .current_dir(folder.path())

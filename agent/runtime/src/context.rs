@@ -3,7 +3,7 @@
 
 use super::api::ApiSocket;
 use super::events::RuntimeEvents;
-use super::threads::{self, PROCESSES_FOR_TORCHRUN};
+use super::threads::{self, TORCHRUN_NPROC_VARIABLE};
 use super::{Progress, gpus, proxy};
 use crate::attempt::secrets::{self, SecretSource};
 use crate::attempt::{Attempt, LaunchFailure, socket, storage_failure};
@@ -26,12 +26,12 @@ const FIRST_RENDEZVOUS_PORT: u64 = 29_500;
 const RENDEZVOUS_PORTS: u64 = 1_000;
 /// Has JAX and TensorFlow take memory as they need it
 /// (<https://docs.jax.dev/en/latest/gpu_memory_allocation.html>, <https://www.tensorflow.org/guide/gpu>).
-const SPARING: [(&str, &str); 2] = [
+const NO_PREALLOCATION: [(&str, &str); 2] = [
     ("XLA_PYTHON_CLIENT_PREALLOCATE", "false"),
     ("TF_FORCE_GPU_ALLOW_GROWTH", "true"),
 ];
 /// Adapters that NCCL may use: <https://docs.nvidia.com/deeplearning/nccl/user-guide/docs/env.html#nccl-ib-hca>.
-const NEAR_ADAPTERS: &str = "NCCL_IB_HCA";
+const NCCL_IB_HCA: &str = "NCCL_IB_HCA";
 
 /// The node as runtimes see it; shared by all of them.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub struct NodeContext {
     /// Where other machines reach it; absent: they do not, or it has joined no cluster.
     pub address: Option<IpAddr>,
     /// The link that has this address.
-    pub link: Option<String>,
+    pub interface: Option<String>,
     /// How many devices it has, simulated ones aside.
     pub devices: u32,
     /// CUDA's index of each of them.
@@ -64,7 +64,7 @@ pub struct NodeContext {
 
 /// Where a workload finds what is laid out for it, as it sees the paths.
 #[derive(Debug, Clone, Copy)]
-pub struct Places<'a> {
+pub struct WorkloadLayout<'a> {
     /// Root of its unpacked package.
     pub work: &'a Path,
     /// Its journal is written there.
@@ -76,7 +76,7 @@ pub struct Places<'a> {
     /// Of one that has asked for any.
     pub secrets: Option<&'a Path>,
     /// The link that leads to the rest of its gang.
-    pub link: Option<&'a str>,
+    pub interface: Option<&'a str>,
     /// Where the first of its gang is; absent: by the name of the first one's node.
     pub master: Option<&'a str>,
     /// Comma-separated URLs of the coordinators; may be empty.
@@ -84,17 +84,17 @@ pub struct Places<'a> {
 }
 
 /// Whether others may have the rest of its memory. What the whole has stands in the name of its model: `A100-80G`.
-fn is_part(device: &GrantedDevice) -> bool {
-    let whole_gib = device.model.rsplit_once('-');
-    let whole_gib = whole_gib.and_then(|(_, memory)| memory.strip_suffix('G')?.parse::<u64>().ok());
-    let is_capped = |whole_gib: u64| device.memory_mib > 0 && device.memory_mib < whole_gib * 900;
-    device.share_milli < GrantedDevice::WHOLE_MILLI || whole_gib.is_some_and(is_capped)
+fn is_fractional(device: &GrantedDevice) -> bool {
+    let total_gib = device.model.rsplit_once('-');
+    let total_gib = total_gib.and_then(|(_, memory)| memory.strip_suffix('G')?.parse::<u64>().ok());
+    let is_capped = |total_gib: u64| device.memory_mib > 0 && device.memory_mib < total_gib * 900;
+    device.share_milli < GrantedDevice::WHOLE_MILLI || total_gib.is_some_and(is_capped)
 }
 
 impl NodeContext {
     /// Makes the work folder of an attempt, with its package and the files of its list, and where it
     /// serves the folder of its socket. Safe to repeat after a crash in between.
-    pub async fn lay_out(
+    pub async fn materialize(
         &self,
         attempt: &Attempt,
         progress: &Progress,
@@ -102,20 +102,20 @@ impl NodeContext {
         let workload = &attempt.assignment.workload;
         let work = attempt.work();
         if workload.serves {
-            socket::make(&attempt.folder)
+            socket::create_folder(&attempt.folder)
                 .map_err(|error| storage_failure(&attempt.folder, &error))?;
         }
         if !workload.secrets.is_empty() {
-            let nobody = || LaunchFailure::node("nobody here can be asked for its secrets");
-            let source = self.secrets.as_deref().ok_or_else(nobody)?;
-            secrets::lay_out(attempt, source).await?;
+            let no_source = || LaunchFailure::node("nobody here can be asked for its secrets");
+            let source = self.secrets.as_deref().ok_or_else(no_source)?;
+            secrets::materialize(attempt, source).await?;
         }
         if workload.source_sha256.is_empty() {
             package::clear(&work)?;
         } else {
             progress.report("unpacking the package");
             let blob = self.blobs.fetch(&workload.source_sha256).await;
-            let blob = blob.map_err(|failure| failure.about("the package"))?;
+            let blob = blob.map_err(|failure| failure.with_prefix("the package"))?;
             let work = work.clone();
             tokio::task::spawn_blocking(move || package::unpack(blob.path(), &work))
                 .await
@@ -126,8 +126,8 @@ impl NodeContext {
         }
         progress.report("fetching files");
         let list = self.blobs.fetch(&workload.files_sha256).await;
-        let list = list.map_err(|failure| failure.about("the list of files"))?;
-        files::lay_out(files::read(list).await?, &work, &self.blobs).await
+        let list = list.map_err(|failure| failure.with_prefix("the list of files"))?;
+        files::materialize(files::read(list).await?, &work, &self.blobs).await
     }
 
     /// The variables of a workload: the user's own, and those of the platform, which win so that no run can pass for
@@ -135,30 +135,35 @@ impl NodeContext {
     pub fn environment(
         &self,
         attempt: &Attempt,
-        places: Places<'_>,
+        layout: WorkloadLayout<'_>,
         inherited: &BTreeMap<String, String>,
     ) -> BTreeMap<String, String> {
         let assignment = &attempt.assignment;
-        let own = &assignment.workload.environment;
-        let lookup = |name: &str| own.get(name).or(inherited.get(name)).map(String::as_str);
-        let mut variables = own.clone();
+        let user_path = &assignment.workload.environment;
+        let lookup = |name: &str| {
+            user_path
+                .get(name)
+                .or(inherited.get(name))
+                .map(String::as_str)
+        };
+        let mut variables = user_path.clone();
         let threads = threads::defaults(assignment, lookup);
-        for (name, value) in defaults(assignment, places).into_iter().chain(threads) {
+        for (name, value) in defaults(assignment, layout).into_iter().chain(threads) {
             variables.entry(name.to_owned()).or_insert(value);
         }
-        let ours = [
-            self.of_run(attempt),
-            of_places(places),
-            of_devices(&assignment.devices, self.device_indices(attempt)),
-            proxy::exemptions(places.coordinators, lookup),
-            of_gang(assignment, places),
+        let platform_variables = [
+            self.run_variables(attempt),
+            path_variables(layout),
+            device_variables(&assignment.devices, self.device_indices(attempt)),
+            proxy::exemptions(layout.coordinators, lookup),
+            gang_variables(assignment, layout),
         ];
-        for (name, value) in ours.into_iter().flatten() {
+        for (name, value) in platform_variables.into_iter().flatten() {
             variables.insert(name.to_owned(), value);
         }
         let python_path = match variables.get("PYTHONPATH").filter(|path| !path.is_empty()) {
-            Some(own) => format!("{}:{own}", places.sdk.display()),
-            None => places.sdk.display().to_string(),
+            Some(user_path) => format!("{}:{user_path}", layout.sdk.display()),
+            None => layout.sdk.display().to_string(),
         };
         variables.insert("PYTHONPATH".to_owned(), python_path);
         variables
@@ -189,7 +194,7 @@ impl NodeContext {
     }
 
     /// Which run it is, whose, and how it is told of its end.
-    fn of_run(&self, attempt: &Attempt) -> Variables {
+    fn run_variables(&self, attempt: &Attempt) -> Variables {
         let workload = &attempt.assignment.workload;
         let key = attempt.key();
         let mut variables = vec![
@@ -226,10 +231,10 @@ impl NodeContext {
 type Variables = Vec<(&'static str, String)>;
 
 /// What a workload has unless its user has set it otherwise.
-fn defaults(assignment: &Assignment, places: Places<'_>) -> Variables {
+fn defaults(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
     let processes = assignment.devices.len().max(1);
     let mut variables = vec![
-        (PROCESSES_FOR_TORCHRUN, processes.to_string()),
+        (TORCHRUN_NPROC_VARIABLE, processes.to_string()),
         ("PET_MASTER_PORT", rendezvous_port(assignment).to_string()),
     ];
     // The SDK reports its interval to the agent, so it needs the same default.
@@ -237,45 +242,45 @@ fn defaults(assignment: &Assignment, places: Places<'_>) -> Variables {
         variables.push((SYSTEM_METRICS, interval));
     }
     // Else they take most of a GPU before they need it, and are ended for it.
-    if assignment.devices.iter().any(is_part) {
-        variables.extend(SPARING.map(|(name, value)| (name, value.to_owned())));
+    if assignment.devices.iter().any(is_fractional) {
+        variables.extend(NO_PREALLOCATION.map(|(name, value)| (name, value.to_owned())));
     }
     if !is_gang(assignment) {
         return variables;
     }
     // Left to themselves, NCCL takes the first link that is up, which may be a bridge, and Gloo the one that the
     // machine's name stands for, which may be loopback.
-    if let Some(link) = places.link {
+    if let Some(interface) = layout.interface {
         variables.extend([
-            ("NCCL_SOCKET_IFNAME", format!("={link}")),
-            ("GLOO_SOCKET_IFNAME", link.to_owned()),
+            ("NCCL_SOCKET_IFNAME", format!("={interface}")),
+            ("GLOO_SOCKET_IFNAME", interface.to_owned()),
         ]);
     }
     let devices = assignment.devices.iter().map(|device| device.id.as_str());
-    let near = infiniband::near(&devices.collect::<Vec<_>>());
-    if !near.is_empty() {
-        variables.push((NEAR_ADAPTERS, format!("={}", near.join(","))));
+    let adapters = infiniband::nearest_adapters(&devices.collect::<Vec<_>>());
+    if !adapters.is_empty() {
+        variables.push((NCCL_IB_HCA, format!("={}", adapters.join(","))));
     }
     variables
 }
 
 /// Where it finds what is laid out for it.
-fn of_places(places: Places<'_>) -> Variables {
-    let places = [
-        ("PLATFORM_WORK_DIR", Some(places.work)),
-        ("PLATFORM_SPOOL", Some(places.spool)),
-        ("PLATFORM_SECRETS", places.secrets),
-        ("PLATFORM_SERVE_SOCKET", places.socket),
+fn path_variables(layout: WorkloadLayout<'_>) -> Variables {
+    let layout = [
+        ("PLATFORM_WORK_DIR", Some(layout.work)),
+        ("PLATFORM_SPOOL", Some(layout.spool)),
+        ("PLATFORM_SECRETS", layout.secrets),
+        ("PLATFORM_SERVE_SOCKET", layout.socket),
     ];
-    let known = places.into_iter();
-    let known = known.filter_map(|(name, place)| Some((name, place?.display().to_string())));
-    known.collect()
+    let present = layout.into_iter();
+    let present = present.filter_map(|(name, path)| Some((name, path?.display().to_string())));
+    present.collect()
 }
 
 /// Its devices, by the names under which CUDA finds them. Indices are preferred because DeepSpeed and vLLM parse
 /// `CUDA_VISIBLE_DEVICES` as integers.
-fn of_devices(devices: &[GrantedDevice], indices: Option<Vec<String>>) -> Variables {
-    let told = devices.iter().map(|device| {
+fn device_variables(devices: &[GrantedDevice], indices: Option<Vec<String>>) -> Variables {
+    let descriptions = devices.iter().map(|device| {
         serde_json::json!({
             "id": device.id,
             "index": device.index,
@@ -285,10 +290,10 @@ fn of_devices(devices: &[GrantedDevice], indices: Option<Vec<String>>) -> Variab
             "simulated": device.simulated,
         })
     });
-    let told = serde_json::Value::from_iter(told);
+    let descriptions = serde_json::Value::from_iter(descriptions);
     let uuids: Vec<String> = devices.iter().map(|device| device.id.clone()).collect();
     let mut variables = vec![
-        ("PLATFORM_DEVICES", told.to_string()),
+        ("PLATFORM_DEVICES", descriptions.to_string()),
         ("PLATFORM_GPU_UUIDS", uuids.join(",")),
         ("CUDA_VISIBLE_DEVICES", indices.unwrap_or(uuids).join(",")),
         ("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned()),
@@ -309,13 +314,13 @@ fn is_gang(assignment: &Assignment) -> bool {
 }
 
 /// How the members of a gang find each other.
-fn of_gang(assignment: &Assignment, places: Places<'_>) -> Variables {
+fn gang_variables(assignment: &Assignment, layout: WorkloadLayout<'_>) -> Variables {
     if !is_gang(assignment) {
         return Variables::new();
     }
     let first_node = assignment.member_nodes.first().map(String::as_str);
-    let reached_at = assignment.master_address.map(|address| address.to_string());
-    let master = places.master.or(reached_at.as_deref()).or(first_node);
+    let master_address = assignment.master_address.map(|address| address.to_string());
+    let master = layout.master.or(master_address.as_deref()).or(first_node);
     let master = master.unwrap_or_default().to_owned();
     let port = rendezvous_port(assignment);
     let rank = assignment.key.member.to_string();

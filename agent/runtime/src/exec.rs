@@ -15,67 +15,67 @@ use tokio_util::io::ReaderStream;
 use wire::outward::Part as Out;
 
 /// The variable that holds the mark.
-pub const MARK: &str = "PLATFORM_VISIT";
+pub const SESSION_ID_VARIABLE: &str = "PLATFORM_VISIT";
 
 /// An open connection into a member.
-pub struct Visit {
+pub struct ExecSession {
     /// The program's standard input, or the sending half of the connection.
     pub input: Pin<Box<dyn AsyncWrite + Send>>,
     /// Output; of a program, with its exit code at the end.
     pub output: BoxStream<'static, Out>,
     /// Resizes the terminal.
-    pub resize: Box<dyn Fn(Size) + Send + Sync>,
+    pub resize: Box<dyn Fn(TerminalSize) + Send + Sync>,
     /// First process of a program; absent for a port.
     pub process: Option<u32>,
     /// Cleans up when it is dropped.
-    pub _end: Ending,
+    pub _cleanup: CleanupGuard,
 }
 
 /// Of a terminal, in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Size {
+pub struct TerminalSize {
     /// Height.
     pub rows: u16,
     /// Width.
     pub columns: u16,
 }
 
-impl From<&wire::Terminal> for Size {
+impl From<&wire::Terminal> for TerminalSize {
     fn from(terminal: &wire::Terminal) -> Self {
-        let side = |length: u32| u16::try_from(length).unwrap_or(u16::MAX);
+        let clamp = |length: u32| u16::try_from(length).unwrap_or(u16::MAX);
         Self {
-            rows: side(terminal.rows),
-            columns: side(terminal.columns),
+            rows: clamp(terminal.rows),
+            columns: clamp(terminal.columns),
         }
     }
 }
 
 /// Runs a function when it is dropped, however the visit ends.
-pub struct Ending(Option<Box<dyn FnOnce() + Send>>);
+pub struct CleanupGuard(Option<Box<dyn FnOnce() + Send>>);
 
-impl Ending {
+impl CleanupGuard {
     /// Runs `end` on drop.
-    pub fn with(end: impl FnOnce() + Send + 'static) -> Self {
-        Self(Some(Box::new(end)))
+    pub fn new(cleanup: impl FnOnce() + Send + 'static) -> Self {
+        Self(Some(Box::new(cleanup)))
     }
 
     /// Does nothing on drop.
-    pub fn without() -> Self {
+    pub fn noop() -> Self {
         Self(None)
     }
 }
 
-impl Drop for Ending {
+impl Drop for CleanupGuard {
     fn drop(&mut self) {
-        if let Some(end) = self.0.take() {
-            end();
+        if let Some(cleanup) = self.0.take() {
+            cleanup();
         }
     }
 }
 
 /// The items of a stream until its end or first error.
-pub fn unbroken<T, E>(read: impl Stream<Item = Result<T, E>>) -> impl Stream<Item = T> {
-    read.scan((), |(), piece| std::future::ready(piece.ok()))
+pub fn until_error<T, E>(read: impl Stream<Item = Result<T, E>>) -> impl Stream<Item = T> {
+    read.scan((), |(), item| std::future::ready(item.ok()))
 }
 
 /// A piece of what a program wrote.
@@ -85,53 +85,54 @@ pub fn output(bytes: Bytes) -> Out {
 
 /// What to start.
 #[derive(Debug, Clone)]
-pub struct Program {
+pub struct ExecCommand {
     /// The program and its arguments.
     pub command: Vec<String>,
     /// Absent: it has pipes.
     pub terminal: Option<Terminal>,
     /// By this everything is known that it starts.
-    pub mark: String,
+    pub session_id: String,
 }
 
 /// In the marks of this agent alone: one that takes its place may have its number.
-static OF_THIS_AGENT: LazyLock<String> =
+static AGENT_INSTANCE_ID: LazyLock<String> =
     LazyLock::new(|| format!("#{}-{}-", std::process::id(), clock::now().boottime_us));
 
 /// One that no other visit on this machine has, into the attempt with this folder.
-pub fn new_mark(attempt: &Path) -> String {
+pub fn new_session_id(attempt: &Path) -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let next = NEXT.fetch_add(1, Ordering::Relaxed);
-    format!("{}{}{next}", attempt.display(), *OF_THIS_AGENT)
+    format!("{}{}{next}", attempt.display(), *AGENT_INSTANCE_ID)
 }
 
 /// Kills what visitors of the attempts below this folder have left: the agent that led them in has ended. Nobody waits for
 /// that, for a process that hangs in a driver keeps whoever looks at it.
-pub fn end_all(attempts: &Path) {
-    let below = format!("{}/", attempts.display());
+pub fn kill_stale_sessions(attempts: &Path) {
+    let prefix = format!("{}/", attempts.display());
     thread::spawn(move || {
-        kill(|mark| {
-            let mark = String::from_utf8_lossy(mark);
-            mark.starts_with(&below) && !mark.contains(&*OF_THIS_AGENT)
+        kill(|session_id| {
+            let session_id = String::from_utf8_lossy(session_id);
+            session_id.starts_with(&prefix) && !session_id.contains(&*AGENT_INSTANCE_ID)
         });
     });
 }
 
-fn kill(is_meant: impl Fn(&[u8]) -> bool) {
+fn kill(matches: impl Fn(&[u8]) -> bool) {
     processes::signal(Signal::KILL, |process| {
-        processes::variable(process, MARK).is_some_and(|mark| is_meant(&mark))
+        processes::variable(process, SESSION_ID_VARIABLE)
+            .is_some_and(|session_id| matches(&session_id))
     });
 }
 
-impl Program {
+impl ExecCommand {
     /// Kills all that it has started, once the visit is over.
-    pub fn ending(&self) -> Ending {
-        let own = self.mark.clone();
-        Ending::with(move || kill(|mark| mark == own.as_bytes()))
+    pub fn kill_on_drop(&self) -> CleanupGuard {
+        let own_id = self.session_id.clone();
+        CleanupGuard::new(move || kill(|session_id| session_id == own_id.as_bytes()))
     }
 }
 
 /// What is read, until it ends; a terminal whose program has ended says so by an error.
-pub fn pieces(reader: impl AsyncRead + Send + 'static) -> impl Stream<Item = Bytes> + Send {
-    unbroken(ReaderStream::with_capacity(reader, 16 * 1024))
+pub fn read_chunks(reader: impl AsyncRead + Send + 'static) -> impl Stream<Item = Bytes> + Send {
+    until_error(ReaderStream::with_capacity(reader, 16 * 1024))
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 /// Beside the GPUs themselves every program needs these.
-const COMMON: [&str; 3] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools"];
+const CONTROL_DEVICES: [&str; 3] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools"];
 
 /// A GPU, as `/proc/driver/nvidia/gpus/PLACE/information` tells of it.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,14 +22,14 @@ pub(super) fn all(root: &Path) -> Vec<Gpu> {
     let folders = folders.into_iter().flatten().flatten();
     let read = |folder: fs::DirEntry| {
         let information = fs::read_to_string(folder.path().join("information")).ok()?;
-        let told = |name: &str| {
+        let field = |name: &str| {
             let mut lines = information.lines();
             lines.find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
         };
         Some(Gpu {
-            uuid: told("GPU UUID:")?,
+            uuid: field("GPU UUID:")?,
             address: folder.file_name().into_string().ok()?,
-            minor: told("Device Minor:")?.parse().ok()?,
+            minor: field("Device Minor:")?.parse().ok()?,
         })
     };
     folders.filter_map(read).collect()
@@ -43,16 +43,17 @@ pub(super) fn is_bus_order(mut gpus: Vec<Gpu>, index: impl Fn(&str) -> Option<u3
 
 /// The device files by which a program uses these GPUs, each an id and an index. None of an instance of one, which has
 /// files of its own that the driver's hook alone knows.
-pub fn nodes(devices: &[(String, u32)]) -> Vec<String> {
+pub fn device_files(devices: &[(String, u32)]) -> Vec<String> {
     let all = all(Path::new("/"));
     let minor =
         |(id, _): &(String, u32)| all.iter().find(|gpu| gpu.uuid == *id).map(|gpu| gpu.minor);
     let Some(minors) = devices.iter().map(minor).collect::<Option<Vec<u32>>>() else {
         return Vec::new();
     };
-    let own = minors.iter().map(|minor| format!("/dev/nvidia{minor}"));
-    let common = COMMON.iter().map(|name| format!("/dev/{name}"));
-    own.chain(common)
+    let gpu_files = minors.iter().map(|minor| format!("/dev/nvidia{minor}"));
+    let common = CONTROL_DEVICES.iter().map(|name| format!("/dev/{name}"));
+    gpu_files
+        .chain(common)
         .filter(|path| Path::new(path).exists())
         .collect()
 }
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indices_that_differ_from_the_bus_order_are_detected() {
+    fn detects_indices_out_of_bus_order() {
         let check = |addresses: [&str; 2]| {
             let gpus = addresses
                 .into_iter()
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gpu_is_told_with_its_place_and_the_number_of_its_file() {
+    fn parses_uuid_pci_address_and_minor_number() {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("proc/driver/nvidia/gpus/0000:03:00.0");
         fs::create_dir_all(&folder).unwrap();
@@ -92,6 +93,6 @@ mod tests {
         };
         assert_eq!(all(root.path()), [expected]);
         // This machine has no such GPU.
-        assert_eq!(nodes(&[("GPU-1".to_owned(), 0)]), [""; 0]);
+        assert_eq!(device_files(&[("GPU-1".to_owned(), 0)]), [""; 0]);
     }
 }

@@ -9,77 +9,81 @@ use std::path::{Path, PathBuf};
 
 /// Names of the adapters that are nearest to these GPUs by PCIe, or else at their NUMA node, and that are connected.
 /// Empty where there are none, or where the driver does not say where the GPUs are.
-pub(super) fn near(devices: &[&str]) -> Vec<String> {
-    near_in(Path::new("/"), devices)
+pub(super) fn nearest_adapters(devices: &[&str]) -> Vec<String> {
+    nearest_adapters_in(Path::new("/"), devices)
 }
 
-fn near_in(root: &Path, devices: &[&str]) -> Vec<String> {
+fn nearest_adapters_in(root: &Path, devices: &[&str]) -> Vec<String> {
     let tree = root.join("sys/devices");
-    let above = tree
+    let root_depth = tree
         .canonicalize()
         .map_or(0, |tree| tree.components().count());
-    let gpus = places_of_gpus(root, devices);
-    let adapters = connected(root);
-    let mut near: Vec<String> = Vec::new();
+    let gpus = gpu_locations(root, devices);
+    let adapters = active_adapters(root);
+    let mut names: Vec<String> = Vec::new();
     for gpu in &gpus {
-        let nearness = |adapter: &(String, Place)| gpu.nearness(&adapter.1, above);
-        let nearest = adapters.iter().map(nearness).max();
+        let affinity = |adapter: &(String, PciLocation)| gpu.affinity(&adapter.1, root_depth);
+        let nearest = adapters.iter().map(affinity).max();
         let nearest = adapters
             .iter()
-            .filter(|adapter| Some(nearness(adapter)) == nearest);
-        near.extend(nearest.map(|(name, _)| name.clone()));
+            .filter(|adapter| Some(affinity(adapter)) == nearest);
+        names.extend(nearest.map(|(name, _)| name.clone()));
     }
-    near.sort_unstable();
-    near.dedup();
-    near
+    names.sort_unstable();
+    names.dedup();
+    names
 }
 
 /// Where a device is.
 #[derive(Debug, PartialEq, Eq)]
-struct Place {
+struct PciLocation {
     path: PathBuf,
     /// -1 on machines that have one.
     numa_node: String,
 }
 
-impl Place {
-    fn of(link: &Path) -> Option<Self> {
+impl PciLocation {
+    fn read(link: &Path) -> Option<Self> {
         let path = link.canonicalize().ok()?;
         let numa_node = fs::read_to_string(path.join("numa_node")).unwrap_or_default();
         Some(Self { path, numa_node })
     }
 
     /// How many bridges lie above both, and whether they are at one NUMA node. `above`: parts of a path that all have.
-    fn nearness(&self, other: &Self, above: usize) -> (usize, bool) {
+    fn affinity(&self, other: &Self, root_depth: usize) -> (usize, bool) {
         let both = self.path.components().zip(other.path.components());
         let shared = both.take_while(|(one, other)| one == other).count();
         (
-            shared.saturating_sub(above),
+            shared.saturating_sub(root_depth),
             self.numa_node == other.numa_node,
         )
     }
 }
 
-fn places_of_gpus(root: &Path, devices: &[&str]) -> Vec<Place> {
+fn gpu_locations(root: &Path, devices: &[&str]) -> Vec<PciLocation> {
     let all = gpus::all(root).into_iter();
     let wanted = all.filter(|gpu| devices.contains(&gpu.uuid.as_str()));
     let link = |address: String| root.join("sys/bus/pci/devices").join(address);
     wanted
-        .filter_map(|gpu| Place::of(&link(gpu.address)))
+        .filter_map(|gpu| PciLocation::read(&link(gpu.address)))
         .collect()
 }
 
 /// Adapters for RDMA that are in use: of the kind that is faster in sum alone, for those of another do not reach each
 /// other, and the fastest of it, for beside the fabric there may be one for disks or for people.
-fn connected(root: &Path) -> Vec<(String, Place)> {
+fn active_adapters(root: &Path) -> Vec<(String, PciLocation)> {
     let adapters = fs::read_dir(root.join("sys/class/infiniband"));
     let adapters = adapters.into_iter().flatten().flatten();
     let all: Vec<_> = adapters
         .filter_map(|adapter| {
             let ports = fs::read_dir(adapter.path().join("ports")).ok()?.flatten();
-            let link = ports.filter_map(|port| Link::of(&port.path())).max()?;
+            let link = ports.filter_map(|port| Link::read(&port.path())).max()?;
             let name = adapter.file_name().into_string().ok()?;
-            Some((link, name, Place::of(&adapter.path().join("device"))?))
+            Some((
+                link,
+                name,
+                PciLocation::read(&adapter.path().join("device"))?,
+            ))
         })
         .collect();
     let speed_of = |is_infiniband: bool| -> u32 {
@@ -94,7 +98,7 @@ fn connected(root: &Path) -> Vec<(String, Place)> {
         .max();
     all.into_iter()
         .filter(|(link, ..)| Some(*link) == best)
-        .map(|(_, name, place)| (name, place))
+        .map(|(_, name, location)| (name, location))
         .collect()
 }
 
@@ -106,7 +110,7 @@ struct Link {
 }
 
 impl Link {
-    fn of(port: &Path) -> Option<Self> {
+    fn read(port: &Path) -> Option<Self> {
         let read = |name: &str| fs::read_to_string(port.join(name)).ok();
         let is_active = read("state")?.trim().ends_with(": ACTIVE");
         // "400 Gb/sec (4X NDR)"
@@ -128,7 +132,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     /// A machine with two NUMA nodes; at the first a switch with a GPU and an adapter.
-    fn machine() -> tempfile::TempDir {
+    fn fake_sysfs() -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
         let write = |path: &str, text: &str| {
@@ -190,15 +194,15 @@ mod tests {
     }
 
     #[test]
-    fn a_gpu_speaks_through_the_adapter_of_its_switch_or_else_of_its_numa_node() {
-        let machine = machine();
-        let near = |devices: &[&str]| near_in(machine.path(), devices);
-        assert_eq!(near(&["GPU-1"]), ["mlx5_0"]);
-        assert_eq!(near(&["GPU-2"]), ["mlx5_3"]);
-        assert_eq!(near(&["GPU-1", "GPU-2"]), ["mlx5_0", "mlx5_3"]);
+    fn prefers_adapter_on_same_switch_then_same_numa_node() {
+        let fake_sysfs = fake_sysfs();
+        let nearest_adapters = |devices: &[&str]| nearest_adapters_in(fake_sysfs.path(), devices);
+        assert_eq!(nearest_adapters(&["GPU-1"]), ["mlx5_0"]);
+        assert_eq!(nearest_adapters(&["GPU-2"]), ["mlx5_3"]);
+        assert_eq!(nearest_adapters(&["GPU-1", "GPU-2"]), ["mlx5_0", "mlx5_3"]);
         // A slice of a GPU is in no folder of the driver's.
-        assert_eq!(near(&["MIG-1"]), [""; 0]);
+        assert_eq!(nearest_adapters(&["MIG-1"]), [""; 0]);
         let bare = tempfile::tempdir().unwrap();
-        assert_eq!(near_in(bare.path(), &["GPU-1"]), [""; 0]);
+        assert_eq!(nearest_adapters_in(bare.path(), &["GPU-1"]), [""; 0]);
     }
 }

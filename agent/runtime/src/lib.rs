@@ -19,12 +19,12 @@ mod proxy;
 pub mod python;
 mod threads;
 
-pub use context::{NodeContext, Places};
+pub use context::{NodeContext, WorkloadLayout};
 pub use events::{Progress, RuntimeEvent, RuntimeEvents, lost};
 
 use crate::attempt::{Attempt, LaunchFailure};
 use agent_core::{Assignment, Key, Observation, Signal};
-use exec::{Program, Visit};
+use exec::{ExecCommand, ExecSession};
 use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -63,11 +63,11 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Starts a program that somebody wants beside a live attempt: what it sees and may do is what the workload does.
     /// Refused in words for whoever asked.
-    fn start_beside(
+    fn exec(
         &self,
         attempt: Arc<Attempt>,
-        program: Program,
-    ) -> BoxFuture<'static, Result<Visit, String>>;
+        program: ExecCommand,
+    ) -> BoxFuture<'static, Result<ExecSession, String>>;
 
     /// Removes what is left of an ended attempt outside its folder (a container, a cgroup).
     fn forget(&self, key: Key);
@@ -77,7 +77,7 @@ pub trait Runtime: Send + Sync + 'static {
     fn enforcement(&self, assignment: &Assignment) -> String;
 
     /// Where it keeps much that is not beneath the agent's folder.
-    fn folders(&self) -> Vec<PathBuf> {
+    fn storage_folders(&self) -> Vec<PathBuf> {
         Vec::new()
     }
 
@@ -88,17 +88,17 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Whether a launch would go well, found out with nobody's workload. Asked after one that failed by the node's own
     /// fault.
-    fn try_out(&self) -> BoxFuture<'static, Result<(), LaunchFailure>> {
+    fn probe(&self) -> BoxFuture<'static, Result<(), LaunchFailure>> {
         Box::pin(async { Ok(()) })
     }
 
     /// What is wrong with how it runs workloads here, for operators.
-    fn trouble(&self) -> Option<String> {
+    fn health_problem(&self) -> Option<String> {
         None
     }
 
     /// Where the container engine listens that runs its workloads, if one does.
-    fn engine(&self) -> Option<PathBuf> {
+    fn daemon_socket(&self) -> Option<PathBuf> {
         None
     }
 

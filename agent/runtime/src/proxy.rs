@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn every_coordinator_is_added_to_both_spellings() {
+    fn adds_coordinators_to_both_no_proxy_variables() {
         let proxy = ("https_proxy", "http://proxy.example");
         assert!(lists(&[("HTTP_PROXY", ""), ("NO_PROXY", "a")]).is_empty());
         assert_eq!(lists(&[("ALL_PROXY", proxy.1)]), ["one,::1"; 2]);

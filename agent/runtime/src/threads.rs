@@ -5,7 +5,7 @@
 use agent_core::Assignment;
 
 /// `--nproc-per-node` of `torchrun`, which is 1 by itself.
-pub(super) const PROCESSES_FOR_TORCHRUN: &str = "PET_NPROC_PER_NODE";
+pub(super) const TORCHRUN_NPROC_VARIABLE: &str = "PET_NPROC_PER_NODE";
 const OPENMP: &str = "OMP_NUM_THREADS";
 /// These follow `OMP_NUM_THREADS`, also when the user has set it.
 const BLAS: [&str; 3] = [
@@ -39,7 +39,7 @@ pub(super) fn defaults<'a>(
 ) -> Vec<(&'static str, String)> {
     // OpenMP also accepts a list, with one number per nesting level.
     let number = |name: &str| positive(user(name)?.split(',').next()?);
-    let workers = workers(assignment, number(PROCESSES_FOR_TORCHRUN));
+    let workers = workers(assignment, number(TORCHRUN_NPROC_VARIABLE));
     let cpus = (assignment.cpu_milli > 0).then(|| (assignment.cpu_milli / 1000 / workers).max(1));
     let mut variables = Vec::new();
     if let Some(threads) = number(OPENMP).or(cpus) {

@@ -20,7 +20,7 @@ fn main() -> ExitCode {
 }
 
 fn run_agent(url: &str, folder: &str, containers: bool) -> ExitCode {
-    let ran = agent::AgentConfig::new(url, "secret", "node-a", folder).and_then(|mut config| {
+    let result = agent::AgentConfig::new(url, "secret", "node-a", folder).and_then(|mut config| {
         config.containers = containers;
         // Its runs and the tests meet by files in this very folder, which is closed to other agents' runs.
         config.confined = false;
@@ -33,7 +33,7 @@ fn run_agent(url: &str, folder: &str, containers: bool) -> ExitCode {
             ))
         })
     });
-    match ran {
+    match result {
         Ok(Ok(())) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }

@@ -22,7 +22,7 @@ const FOLDER: &str = "snapshots";
 const MIN_FILE_BYTES: u64 = 8 << 20;
 const MAX_AGE: Duration = Duration::from_secs(30 * 60);
 /// The ranks of a run write the shards of one checkpoint within this time. Older entries are superseded.
-const SAME_SAVE: Duration = Duration::from_secs(60);
+const SAME_SAVE_WINDOW: Duration = Duration::from_secs(60);
 /// The disk stays this many times as free as the cache is large.
 const FREE_FACTOR: u64 = 4;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
@@ -75,10 +75,12 @@ impl SnapshotCache {
         cache
             .rename(format!("{run}.{}", file.sha256), target, name)
             .ok()?;
-        let is_unchanged = target.symlink_metadata(name).is_ok_and(|about| {
-            about.is_file()
-                && about.len() == file.size_bytes
-                && about.modified().is_ok_and(|at| at.into_std() == UNIX_EPOCH)
+        let is_unchanged = target.symlink_metadata(name).is_ok_and(|metadata| {
+            metadata.is_file()
+                && metadata.len() == file.size_bytes
+                && metadata
+                    .modified()
+                    .is_ok_and(|at| at.into_std() == UNIX_EPOCH)
         });
         let opened = beneath::open(target, name).ok().filter(|_| is_unchanged);
         if opened.is_none() {
@@ -98,17 +100,17 @@ impl SnapshotCache {
 
     fn sweep(&self) -> io::Result<()> {
         let describe = |entry: fs::DirEntry| {
-            let about = entry.metadata().ok()?;
-            let added = UNIX_EPOCH + Duration::from_secs(about.ctime().try_into().ok()?);
+            let metadata = entry.metadata().ok()?;
+            let added = UNIX_EPOCH + Duration::from_secs(metadata.ctime().try_into().ok()?);
             Some((
                 added.elapsed().unwrap_or_default(),
-                about.len(),
+                metadata.len(),
                 entry.path(),
             ))
         };
         let entries = fs::read_dir(&self.folder)?.flatten().filter_map(describe);
         let disk = rustix::fs::statvfs(&self.folder)?;
-        for path in evicted(
+        for path in select_evictions(
             entries.collect(),
             disk.f_bavail.saturating_mul(disk.f_frsize) / FREE_FACTOR,
         ) {
@@ -123,15 +125,19 @@ impl SnapshotCache {
 }
 
 /// The entries to delete, given the age, size and path of each.
-fn evicted(mut entries: Vec<(Duration, u64, PathBuf)>, mut room_bytes: u64) -> Vec<PathBuf> {
+fn select_evictions(
+    mut entries: Vec<(Duration, u64, PathBuf)>,
+    mut budget_bytes: u64,
+) -> Vec<PathBuf> {
     entries.sort();
     let (mut newest, mut evicted) = (BTreeMap::new(), Vec::new());
     for (age, size_bytes, path) in entries {
-        let is_superseded = age > *newest.entry(path.with_extension("")).or_insert(age) + SAME_SAVE;
-        if is_superseded || age >= MAX_AGE || size_bytes > room_bytes {
+        let is_superseded =
+            age > *newest.entry(path.with_extension("")).or_insert(age) + SAME_SAVE_WINDOW;
+        if is_superseded || age >= MAX_AGE || size_bytes > budget_bytes {
             evicted.push(path);
         } else {
-            room_bytes -= size_bytes;
+            budget_bytes -= size_bytes;
         }
     }
     evicted
@@ -185,7 +191,7 @@ mod tests {
         let entries =
             entries.map(|(name, age, size)| (Duration::from_secs(age), size, name.into()));
         assert_eq!(
-            evicted(entries.into(), 100),
+            select_evictions(entries.into(), 100),
             ["run-1.superseded", "run-3.large", "run-4.expired"].map(PathBuf::from)
         );
     }

@@ -11,16 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 const MIN_QUIET_US: u64 = 10_000;
 const MAX_QUIET_US: u64 = 10_000_000;
 /// How long an observed pause counts.
-const PAUSE_MEMORY_US: u64 = 60_000_000;
+const PAUSE_WINDOW_US: u64 = 60_000_000;
 /// The least that is assumed for the pause before the first save.
-const FIRST_PAUSE_US: u64 = 2_000_000;
+const MIN_FIRST_PAUSE_US: u64 = 2_000_000;
 
 /// Files by path.
 pub(super) type Listing = BTreeMap<String, Stamp>;
 
 /// Whether a file is a log. Logs stay open and grow between saves, so they are copied as they are and prove nothing.
 pub(super) fn is_log(path: &str) -> bool {
-    let endings = [
+    let suffixes = [
         ".log",
         ".out",
         ".jsonl",
@@ -29,18 +29,18 @@ pub(super) fn is_log(path: &str) -> bool {
         ".wandb",
         ".lock",
     ];
-    path.contains("tfevents") || endings.iter().any(|ending| path.ends_with(ending))
+    path.contains("tfevents") || suffixes.iter().any(|suffix| path.ends_with(suffix))
 }
 
 /// Whether a file is a log if the script keeps it open. Otherwise it may be part of the saved state.
 pub(super) fn is_table(path: &str) -> bool {
     [".csv", ".tsv", ".ndjson"]
         .iter()
-        .any(|ending| path.ends_with(ending))
+        .any(|suffix| path.ends_with(suffix))
 }
 
 /// The files that are at most 1 % smaller than before, as compressed ones and text often are.
-pub(super) fn of_similar_size(previous: &Listing, save: &Listing) -> BTreeSet<String> {
+pub(super) fn files_of_similar_size(previous: &Listing, save: &Listing) -> BTreeSet<String> {
     let sizes: BTreeMap<String, u64> = previous
         .iter()
         .map(|(path, stamp)| (series_of(path), stamp.size_bytes))
@@ -57,7 +57,7 @@ pub(super) fn of_similar_size(previous: &Listing, save: &Listing) -> BTreeSet<St
 
 /// The rhythm in which a folder changes.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct SaveCadence {
     changed_us: u64,
     polled_us: u64,
     /// Expiry and length of recent pauses. `None` before the first change.
@@ -68,7 +68,7 @@ pub(super) struct Pace {
     first_step: Option<i64>,
 }
 
-impl Pace {
+impl SaveCadence {
     pub(super) fn new(now_us: u64) -> Self {
         Self {
             changed_us: now_us,
@@ -88,11 +88,11 @@ impl Pace {
                     pauses.retain(|(expiry_us, length_us)| {
                         *expiry_us > now_us && *length_us > pause_us
                     });
-                    pauses.push((now_us + PAUSE_MEMORY_US, pause_us));
+                    pauses.push((now_us + PAUSE_WINDOW_US, pause_us));
                 }
                 // It includes the start-up, so it must not hold up a script that saves often.
                 None => {
-                    let pause_us = pause_us.max(FIRST_PAUSE_US);
+                    let pause_us = pause_us.max(MIN_FIRST_PAUSE_US);
                     self.start_up = (now_us + pause_us.min(2 * MAX_QUIET_US), pause_us);
                     self.pauses = Some(vec![self.start_up]);
                 }
@@ -107,7 +107,7 @@ impl Pace {
 
     /// Once the files of two steps were seen, the real pause between saves has been observed.
     pub(super) fn observe_steps(&mut self, written: &Listing) {
-        let steps: BTreeSet<i64> = written.keys().filter_map(|path| step_in(path)).collect();
+        let steps: BTreeSet<i64> = written.keys().filter_map(|path| parse_step(path)).collect();
         self.first_step = self.first_step.or(steps.first().copied());
         let has_second = steps.iter().any(|step| Some(*step) != self.first_step);
         if let Some(pauses) = self
@@ -150,7 +150,7 @@ pub(super) fn changes(before: &Listing, now: &Listing) -> Listing {
 
 /// Why a save looks like only a part of the previous one, if it does. `verified` are the files that their format shows to be
 /// complete.
-pub(super) fn doubt(
+pub(super) fn incomplete_reason(
     previous: &Listing,
     save: &Listing,
     verified: &BTreeSet<String>,
@@ -193,11 +193,11 @@ pub(super) fn doubt(
 }
 
 /// The step in a path such as `checkpoint-500/model.pt`.
-pub(super) fn step_in(path: &str) -> Option<i64> {
+pub(super) fn parse_step(path: &str) -> Option<i64> {
     let after = |label: &str| {
         path.match_indices(label).find_map(|(at, _)| {
             let rest = path[at + label.len()..].trim_start_matches(['-', '_', '=']);
-            rest.split(|letter: char| !letter.is_ascii_digit())
+            rest.split(|character: char| !character.is_ascii_digit())
                 .next()?
                 .parse()
                 .ok()
@@ -214,23 +214,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_quiet_between_saves_and_never_within_one() {
+    fn folder_is_quiet_only_between_saves() {
         // Two files are written `gap_us` apart, every `period_us`.
         for (period_us, gap_us) in [
             (50_000, 1_000),
             (1_000_000, 300_000),
             (600_000_000, 8_000_000),
         ] {
-            let (mut pace, mut seen_us, mut quiet_polls) = (Pace::new(0), 0, 0);
+            let (mut cadence, mut seen_us, mut quiet_polls) = (SaveCadence::new(0), 0, 0);
             for now_us in (0..period_us * 5 + 10_000_000).step_by(103_000) {
                 let is_within = now_us % period_us < gap_us;
                 let newest_us = now_us - now_us % period_us + if is_within { 0 } else { gap_us };
-                pace.observe(
+                cadence.observe(
                     now_us,
                     Some(newest_us).filter(|at_us| *at_us > seen_us && now_us >= period_us),
                 );
                 seen_us = newest_us;
-                if now_us >= period_us && pace.is_quiet() {
+                if now_us >= period_us && cadence.is_quiet() {
                     assert!(!is_within, "period {period_us} at {now_us}");
                     quiet_polls += 1;
                 }
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_save_with_fewer_or_smaller_files_is_doubted() {
+    fn save_with_fewer_or_smaller_files_is_incomplete() {
         let listing = |text: &str| -> Listing {
             let files = text.split(' ').map(|file| file.split_once(':').unwrap());
             files
@@ -255,7 +255,7 @@ mod tests {
                 })
                 .collect()
         };
-        for (previous, save, is_doubted) in [
+        for (previous, save, is_incomplete) in [
             (
                 "c/model:9000 c/optim:9000",
                 "c/model:9000 c/optim:9000",
@@ -269,32 +269,32 @@ mod tests {
             ("c/step:2", "c/step:0", true),
         ] {
             assert_eq!(
-                doubt(&listing(previous), &listing(save), &BTreeSet::new()).is_some(),
-                is_doubted,
+                incomplete_reason(&listing(previous), &listing(save), &BTreeSet::new()).is_some(),
+                is_incomplete,
                 "{save}"
             );
         }
     }
 
     #[test]
-    fn a_long_start_up_stops_counting_with_the_second_save() {
-        let (mut pace, mut tolerances) = (Pace::new(0), Vec::new());
+    fn startup_pause_is_discarded_after_second_save() {
+        let (mut cadence, mut tolerances) = (SaveCadence::new(0), Vec::new());
         for (at_us, path) in [
             (30_000_000, "checkpoint-5/a"),
             (30_200_000, "checkpoint-5/b"),
             (31_200_000, "checkpoint-10/a"),
         ] {
-            pace.observe(at_us, None);
-            pace.observe(at_us, Some(at_us));
+            cadence.observe(at_us, None);
+            cadence.observe(at_us, Some(at_us));
             // As with the Trainer's `save_total_limit=1`.
-            pace.observe_steps(&Listing::from([(path.to_owned(), Stamp::default())]));
-            tolerances.push(pace.tolerance_us());
+            cadence.observe_steps(&Listing::from([(path.to_owned(), Stamp::default())]));
+            tolerances.push(cadence.tolerance_us());
         }
         assert_eq!(tolerances, [15_000_000, 15_000_000, 500_000]);
     }
 
     #[test]
-    fn only_a_labelled_number_is_a_step() {
+    fn parses_step_only_from_labelled_numbers() {
         let paths = [
             "o/checkpoint-500/a.pt",
             "o/epoch=3-step=70.ckpt",
@@ -303,7 +303,7 @@ mod tests {
             "o/checkpoint-1.pt",
         ];
         assert_eq!(
-            paths.map(step_in),
+            paths.map(parse_step),
             [Some(500), Some(70), Some(9), None, None]
         );
     }

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_prefix_of_a_file_counts_as_complete() {
+    fn truncated_files_are_incomplete() {
         let header = br#"{"__metadata__":{"format":"pt"},"w":{"dtype":"F32","shape":[2],"data_offsets":[0,8]}}"#;
         for (path, content) in [
             (

@@ -2,7 +2,7 @@
 //! preparation begins again with an empty working directory, so it never sees a part of a checkpoint.
 
 use super::SnapshotCache;
-use crate::session::transfer::{Transfer, TransferError};
+use crate::session::transfer::{TransferClient, TransferError};
 use agent_host::{beneath, tree};
 use agent_runtime::Progress;
 use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure, uploads};
@@ -35,7 +35,7 @@ pub(crate) fn is_resumed(attempt: &Attempt) -> bool {
 /// It waits while the coordinator is unavailable: starting over would lose the run's work.
 pub(crate) async fn restore(
     attempt: &Attempt,
-    transfer: &Transfer,
+    transfer: &TransferClient,
     progress: &Progress,
 ) -> Result<Vec<CheckpointFile>, LaunchFailure> {
     let retain = attempt.assignment.workload.launch.keep_checkpoints;
@@ -65,8 +65,8 @@ pub(crate) async fn restore(
         ));
         let work = attempt.open_work().and_then(exists).map_err(storage)?;
         spool.create_dir_all(STAGING).map_err(storage)?;
-        let place = |index: usize| {
-            place(
+        let restore_file = |index: usize| {
+            restore_file(
                 attempt,
                 transfer,
                 (&spool, &work),
@@ -74,43 +74,43 @@ pub(crate) async fn restore(
                 &plan.files[index],
             )
         };
-        let wanted = files_to_place(attempt, &work, &plan.files);
-        let placed: Vec<_> = wanted
+        let wanted = files_to_restore(attempt, &work, &plan.files);
+        let restored: Vec<_> = wanted
             .iter()
             .map(|index| plan.files[*index].clone())
             .collect();
         stream::iter(wanted)
             .map(Ok)
-            .try_for_each_concurrent(PARALLEL_DOWNLOADS, place)
+            .try_for_each_concurrent(PARALLEL_DOWNLOADS, restore_file)
             .await?;
         // Fails if files are left for the SDK.
         let _ = spool.remove_dir(STAGING);
-        uploads::add(attempt, &placed).map_err(storage)?;
+        uploads::add(attempt, &restored).map_err(storage)?;
         if let Some(path) = foreign_file(&work, &plan) {
-            attempt.note(&format!(
+            attempt.log_notice(&format!(
                 "{path:?} came with the code and is not part of the checkpoint; list its folder in .platformignore"
             ));
         }
     }
-    attempt.note(&plan.resume.describe(utc_text));
+    attempt.log_notice(&plan.resume.describe(utc_text));
     let written = plan.files.into_iter();
     Ok(written
-        .filter(|file| file.modified_us != super::snapshots::CAME_WITH_CODE_US)
+        .filter(|file| file.modified_us != super::snapshots::SOURCE_FILE_MTIME_US)
         .collect())
 }
 
 /// Indices of the files to restore. A logged folder can hold code or settings that its run never changed, and a run with
 /// `--resume-from` must use its own versions of those.
-fn files_to_place(attempt: &Attempt, work: &Dir, files: &[CheckpointFile]) -> Vec<usize> {
+fn files_to_restore(attempt: &Attempt, work: &Dir, files: &[CheckpointFile]) -> Vec<usize> {
     let has_other_code = attempt.assignment.workload.launch.resume_from.is_some();
     let is_wanted = |index: &usize| {
         let file = &files[*index];
         if !work.exists(&file.path) {
             return true;
         }
-        let was_written = file.modified_us != super::snapshots::CAME_WITH_CODE_US;
+        let was_written = file.modified_us != super::snapshots::SOURCE_FILE_MTIME_US;
         if was_written && has_other_code {
-            attempt.note(&format!(
+            attempt.log_notice(&format!(
                 "the checkpoint replaces the uploaded {:?}",
                 file.path
             ));
@@ -136,11 +136,11 @@ fn foreign_file(work: &Dir, plan: &RestorePlan) -> Option<PathBuf> {
         .iter()
         .filter(|path| *path != ".")
     {
-        tree::walk(work, Path::new(folder), |path, about| {
-            if about.is_file() && !restored.contains(path) {
+        tree::walk(work, Path::new(folder), |path, metadata| {
+            if metadata.is_file() && !restored.contains(path) {
                 found = Some(path.to_owned());
             }
-            about.is_dir()
+            metadata.is_dir()
         });
     }
     found
@@ -148,7 +148,7 @@ fn foreign_file(work: &Dir, plan: &RestorePlan) -> Option<PathBuf> {
 
 async fn fetch_plan(
     attempt: &Attempt,
-    transfer: &Transfer,
+    transfer: &TransferClient,
     progress: &Progress,
 ) -> Result<RestorePlan, LaunchFailure> {
     let mut reported = String::new();
@@ -158,7 +158,7 @@ async fn fetch_plan(
             .await
         {
             Ok(sha256) => break sha256,
-            Err(TransferError::Refused(why)) => return Err(LaunchFailure::user(why)),
+            Err(TransferError::Rejected(reason)) => return Err(LaunchFailure::user(reason)),
             Err(error) if error.to_string() == reported => {}
             Err(error) => {
                 reported = error.to_string();
@@ -173,9 +173,9 @@ async fn fetch_plan(
         .map_err(|error| LaunchFailure::node(format!("cannot read the restore plan: {error}")))
 }
 
-async fn place(
+async fn restore_file(
     attempt: &Attempt,
-    transfer: &Transfer,
+    transfer: &TransferClient,
     (spool, work): (&Dir, &Dir),
     index: usize,
     file: &CheckpointFile,
@@ -201,7 +201,7 @@ async fn place(
     if is_external(&file.path) {
         return Ok(());
     }
-    let _place = agent_host::crash_points::around("persist", "a restored file");
+    let _crash_point = agent_host::crash_points::around("persist", "a restored file");
     work.create_dir_all(path.parent().unwrap_or(path))
         .and_then(|()| spool.rename(&staged, work, path))
         .and_then(|()| match &file.link {
@@ -219,7 +219,7 @@ async fn place(
 }
 
 async fn download(
-    transfer: &Transfer,
+    transfer: &TransferClient,
     sha256: &str,
     name: &str,
     target: &mut (impl Write + Seek + Send),
@@ -245,8 +245,8 @@ async fn download(
                     "cannot restore the checkpoint: {name} is missing or damaged in the file store"
                 )));
             }
-            Err(FetchError::Unavailable(why)) => {
-                tracing::warn!(why, "retrying the download of a checkpoint")
+            Err(FetchError::Unavailable(reason)) => {
+                tracing::warn!(reason, "retrying the download of a checkpoint")
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -2,7 +2,7 @@
 
 use super::SnapshotCache;
 use super::snapshots::{self, Snapshots};
-use crate::session::transfer::{Transfer, TransferError};
+use crate::session::transfer::{TransferClient, TransferError};
 use agent_host::tree::blocking;
 use agent_host::{beneath, clock};
 use agent_runtime::attempt::{Attempt, uploads};
@@ -19,29 +19,29 @@ const DEFAULT_INTERVAL_MS: u64 = 300_000;
 /// Not a round number, so that polls do not fall into step with a script's own loop.
 const POLL_INTERVAL: Duration = Duration::from_millis(97);
 /// Polling and copying rest this many times as long as they work, to leave the disk to the training.
-const REST_FACTOR: u32 = 4;
+const IDLE_FACTOR: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Saves one attempt's `--checkpoint-dir`.
 #[derive(Debug)]
 pub(crate) struct FolderSaver {
-    shared: Shared,
+    shared: SaverState,
     stop: CancellationToken,
     watcher: Option<AbortOnDropHandle<()>>,
 }
 
 #[derive(Debug, Clone)]
-struct Shared {
+struct SaverState {
     attempt: Arc<Attempt>,
-    transfer: Transfer,
+    transfer: TransferClient,
     snapshots: Arc<Mutex<Snapshots>>,
 }
 
 impl FolderSaver {
     /// `None` if the attempt has no such folder.
-    pub(crate) fn new(attempt: &Arc<Attempt>, transfer: &Transfer) -> Option<Self> {
+    pub(crate) fn new(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Option<Self> {
         let snapshots = Arc::new(Mutex::new(Snapshots::open(attempt)?));
-        let shared = Shared {
+        let shared = SaverState {
             attempt: Arc::clone(attempt),
             transfer: transfer.clone(),
             snapshots,
@@ -83,7 +83,7 @@ impl FolderSaver {
     }
 }
 
-impl Shared {
+impl SaverState {
     /// Runs a step off the async threads, and returns the retained snapshots, oldest first.
     async fn update(
         &self,
@@ -109,7 +109,7 @@ impl Shared {
         let mut upload: Option<(Arc<Shard>, AbortOnDropHandle<()>)> = None;
         let (mut saved_us, mut uploaded_us, mut uploaded_slot) = (0, 0, None);
         while !stop.is_cancelled() {
-            let began = Instant::now();
+            let started = Instant::now();
             upload.take_if(|(_, task)| task.is_finished());
             let uploading = upload.as_ref().map(|(shard, _)| Arc::clone(shard));
             let latest = self.update(move |snapshots| {
@@ -135,7 +135,7 @@ impl Shared {
                 }
             }
             stop.run_until_cancelled(tokio::time::sleep(
-                POLL_INTERVAL.max(began.elapsed() * REST_FACTOR),
+                POLL_INTERVAL.max(started.elapsed() * IDLE_FACTOR),
             ))
             .await;
         }
@@ -150,15 +150,15 @@ impl Shared {
 
     /// Fails only if a retry may help. Other errors go to the run's log.
     async fn upload(&self, shard: &Shard) -> Result<(), TransferError> {
-        let why = match self.send(shard).await {
-            Err(TransferError::Refused(why) | TransferError::Changed(why)) => why,
+        let reason = match self.send(shard).await {
+            Err(TransferError::Rejected(reason) | TransferError::HashMismatch(reason)) => reason,
             Err(TransferError::Disk(error)) if error.kind() == io::ErrorKind::NotFound => {
                 error.to_string()
             }
             other => return other,
         };
-        self.attempt.note(&format!(
-            "--checkpoint-dir: a snapshot was not stored: {why}"
+        self.attempt.log_notice(&format!(
+            "--checkpoint-dir: a snapshot was not stored: {reason}"
         ));
         Ok(())
     }

@@ -18,29 +18,29 @@ pub(super) struct Scan {
 
 impl Scan {
     /// `logs` are files known to be logs although their names do not show it.
-    pub(super) fn of(work: &Dir, folder: &str, logs: &BTreeSet<String>) -> Self {
+    pub(super) fn read(work: &Dir, folder: &str, logs: &BTreeSet<String>) -> Self {
         let mut scan = Self::default();
-        let unreadable = tree::walk(work, Path::new(folder), |path, about| {
-            if !about.is_dir() && scan.add(work, path, logs).is_none() {
+        let unreadable = tree::walk(work, Path::new(folder), |path, metadata| {
+            if !metadata.is_dir() && scan.add(work, path, logs).is_none() {
                 scan.skipped.push(path.to_owned());
             }
-            about.is_dir()
+            metadata.is_dir()
         });
         scan.skipped.extend(unreadable);
         scan
     }
 
     fn add(&mut self, work: &Dir, path: &Path, logs: &BTreeSet<String>) -> Option<()> {
-        let (name, about) = (path.to_str()?.to_owned(), work.metadata(path).ok()?);
-        if about.is_dir() {
+        let (name, metadata) = (path.to_str()?.to_owned(), work.metadata(path).ok()?);
+        if metadata.is_dir() {
             self.links
                 .insert(name, work.read_link(path).ok()?.to_str()?.to_owned());
-        } else if !about.is_file() {
+        } else if !metadata.is_file() {
             return None;
         } else if completeness::is_log(&name) || logs.contains(&name) {
-            self.logs.insert(name, Stamp::of(&about));
+            self.logs.insert(name, Stamp::of(&metadata));
         } else {
-            self.files.insert(name, Stamp::of(&about));
+            self.files.insert(name, Stamp::of(&metadata));
         }
         Some(())
     }

@@ -1,7 +1,7 @@
 //! Takes a local snapshot of the checkpoint folder after each finished save, so that there is a complete one even if the
 //! script is killed in the middle of the next.
 
-use super::completeness::{self, Listing, Pace};
+use super::completeness::{self, Listing, SaveCadence};
 use super::formats;
 use super::scan::Scan;
 use agent_core::Exit;
@@ -20,12 +20,12 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Stands for the modification time of a checkpoint's file that was uploaded with the code and never changed.
-pub(crate) const CAME_WITH_CODE_US: u64 = 0;
+pub(crate) const SOURCE_FILE_MTIME_US: u64 = 0;
 /// Rewritten with each snapshot.
 pub(crate) const STATE: &str = "snapshot.json";
 const EXIT: &str = "workload-exit.json";
 /// A running script that leaves a doubtful save as it is for so long means it.
-const DOUBT_TIMEOUT_US: u64 = 30_000_000;
+const ACCEPT_PARTIAL_AFTER_US: u64 = 30_000_000;
 /// A process that dies closes its half-written file too, a moment before its exit is known.
 const CLOSED_AFTER_US: u64 = 2_000_000;
 /// The log says why no snapshot is taken once it has been so for this long.
@@ -33,7 +33,7 @@ const WARN_AFTER_US: u64 = 60_000_000;
 
 /// The last complete save.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Saved {
+struct SaveState {
     started_us: u64,
     /// The folder, without logs.
     listing: Listing,
@@ -61,17 +61,17 @@ pub(crate) fn record_start(attempt: &Attempt, restored: &[CheckpointFile]) -> io
     else {
         return Ok(());
     };
-    let listing = Scan::of(&work, folder, &BTreeSet::new()).files;
+    let listing = Scan::read(&work, folder, &BTreeSet::new()).files;
     let mut uploaded = listing.clone();
     for file in restored {
         uploaded.remove(&file.path);
     }
-    let saved = Saved {
+    let saved = SaveState {
         uploaded,
         started_us: clock::now().wall_us,
         written: listing.clone(),
         listing,
-        ..Saved::default()
+        ..SaveState::default()
     };
     state::save(attempt, STATE, &saved)
 }
@@ -93,8 +93,8 @@ pub(super) fn store(attempt: &Attempt) -> PathBuf {
 pub(super) struct Snapshots {
     attempt: Arc<Attempt>,
     folder: String,
-    saved: Saved,
-    pace: Pace,
+    saved: SaveState,
+    cadence: SaveCadence,
     /// The folder at the last poll.
     polled: Listing,
     /// The files that were recently open for writing, and when.
@@ -110,11 +110,11 @@ impl Snapshots {
     /// `None` if the attempt has no checkpoint folder, or never got ready to start.
     pub(super) fn open(attempt: &Arc<Attempt>) -> Option<Self> {
         let folder = attempt.assignment.workload.launch.checkpoint_dir.clone()?;
-        let saved: Saved = state::load(attempt, STATE)?;
+        let saved: SaveState = state::load(attempt, STATE)?;
         Some(Self {
             attempt: Arc::clone(attempt),
             folder,
-            pace: Pace::new(clock::now().wall_us),
+            cadence: SaveCadence::new(clock::now().wall_us),
             polled: saved.listing.clone(),
             saved,
             open: BTreeMap::new(),
@@ -138,7 +138,7 @@ impl Snapshots {
     pub(super) fn warn(&mut self, text: &str) {
         if self.last_warning != text {
             self.attempt
-                .note(&format!("--checkpoint-dir {}: {text}", self.folder));
+                .log_notice(&format!("--checkpoint-dir {}: {text}", self.folder));
             text.clone_into(&mut self.last_warning);
         }
     }
@@ -148,20 +148,20 @@ impl Snapshots {
         let Some(work) = self.attempt.open_work()? else {
             return Ok(None);
         };
-        let scan = Scan::of(&work, &self.folder, &self.saved.logs);
+        let scan = Scan::read(&work, &self.folder, &self.saved.logs);
         let newest_us = scan
             .files
             .values()
             .map(|stamp| stamp.modified_us)
             .max()
             .unwrap_or(0);
-        self.pace.observe(
+        self.cadence.observe(
             clock::now().wall_us,
             (scan.files != self.polled).then_some(newest_us),
         );
         self.polled.clone_from(&scan.files);
         let written = completeness::changes(&self.saved.listing, &scan.files);
-        self.pace.observe_steps(&written);
+        self.cadence.observe_steps(&written);
         Ok((!written.is_empty()).then_some((work, scan, written)))
     }
 
@@ -203,30 +203,32 @@ impl Snapshots {
             open.into_iter()
                 .map(|(path, stamp)| (path, (stamp, now_us))),
         );
-        let obstacle = if let Some(path) = self.open.keys().next() {
+        let blocker = if let Some(path) = self.open.keys().next() {
             Some(format!("{path} is open for writing"))
-        } else if !self.pace.is_quiet() {
+        } else if !self.cadence.is_quiet() {
             Some("its files keep changing".to_owned())
         } else {
             // After SIGTERM, a worker may have died in its save while its launcher lives on.
             let is_running = records::terminated_at(&self.attempt).is_none();
-            let is_meant = is_running && unsaved_us > DOUBT_TIMEOUT_US;
+            let is_intentional = is_running && unsaved_us > ACCEPT_PARTIAL_AFTER_US;
             match verify(&work, &written) {
                 Ok(mut verified) => {
-                    if is_running && self.pace.quiet_us() > CLOSED_AFTER_US {
-                        verified
-                            .extend(completeness::of_similar_size(&self.saved.written, &written));
+                    if is_running && self.cadence.quiet_us() > CLOSED_AFTER_US {
+                        verified.extend(completeness::files_of_similar_size(
+                            &self.saved.written,
+                            &written,
+                        ));
                     }
-                    completeness::doubt(&self.saved.written, &written, &verified)
-                        .filter(|_| !is_meant)
+                    completeness::incomplete_reason(&self.saved.written, &written, &verified)
+                        .filter(|_| !is_intentional)
                 }
-                Err(why) => Some(why),
+                Err(reason) => Some(reason),
             }
         };
-        match obstacle {
+        match blocker {
             None if !self.has_exited() => return self.take(&work, scan, written),
-            Some(why) if unsaved_us > WARN_AFTER_US && self.last_warning.is_empty() => {
-                self.warn(&format!("not saved for a minute: {why}"))
+            Some(reason) if unsaved_us > WARN_AFTER_US && self.last_warning.is_empty() => {
+                self.warn(&format!("not saved for a minute: {reason}"))
             }
             _ => {}
         }
@@ -247,9 +249,9 @@ impl Snapshots {
         };
         match self.check_last_save(&work, &written) {
             Ok(()) => self.take(&work, scan, written),
-            Err(why) => {
+            Err(reason) => {
                 self.warn(&format!(
-                    "the last save may be incomplete and will not be restored: {why}"
+                    "the last save may be incomplete and will not be restored: {reason}"
                 ));
                 Ok(())
             }
@@ -260,16 +262,18 @@ impl Snapshots {
         const SIGTERM: i32 = 15;
         let verified = verify(work, written)?;
         let terminated = records::terminated_at(&self.attempt);
-        let is_by_handler = terminated.is_some_and(|at| {
+        let saved_after_sigterm = terminated.is_some_and(|at| {
             written
                 .values()
                 .all(|stamp| UNIX_EPOCH + Duration::from_micros(stamp.modified_us) >= at)
         });
         let is_killed = match state::load(&self.attempt, EXIT) {
-            Some(Exit::Exited { code: 0 }) if terminated.is_none() || is_by_handler => {
+            Some(Exit::Exited { code: 0 }) if terminated.is_none() || saved_after_sigterm => {
                 return Ok(());
             }
-            Some(Exit::Exited { code: 143 } | Exit::Signaled { signal: SIGTERM }) => !is_by_handler,
+            Some(Exit::Exited { code: 143 } | Exit::Signaled { signal: SIGTERM }) => {
+                !saved_after_sigterm
+            }
             Some(Exit::Exited { code }) => code > 128,
             Some(Exit::Signaled { .. } | Exit::OutOfMemory { .. } | Exit::Fenced) => true,
             // After a power loss, a file can have its size without its content.
@@ -288,7 +292,7 @@ impl Snapshots {
         {
             return Err("the script was killed right after writing".to_owned());
         }
-        completeness::doubt(&self.saved.written, written, &verified).map_or(Ok(()), Err)
+        completeness::incomplete_reason(&self.saved.written, written, &verified).map_or(Ok(()), Err)
     }
 
     /// Copies the files that the previous snapshot lacks. The copy is dropped if the folder changes meanwhile.
@@ -306,7 +310,7 @@ impl Snapshots {
             previous.map(|file| (&file.path, file)).collect();
         let copy = |(path, stamp): (&String, &Stamp)| {
             let modified_us = match self.saved.uploaded.get(path) == Some(stamp) {
-                true => CAME_WITH_CODE_US,
+                true => SOURCE_FILE_MTIME_US,
                 false => stamp.modified_us,
             };
             if let Some(file) = previous.get(path).filter(|file| {
@@ -315,7 +319,7 @@ impl Snapshots {
             }) {
                 return Ok((*file).clone());
             }
-            let _place = agent_host::crash_points::around("persist", "a snapshot file");
+            let _crash_point = agent_host::crash_points::around("persist", "a snapshot file");
             let incoming = store.join("incoming");
             let (sha256, size_bytes) =
                 tree::copy_hashed(beneath::open(work, path)?, File::create(&incoming)?)?;
@@ -341,7 +345,7 @@ impl Snapshots {
         };
         let copies = scan.files.iter().chain(&scan.logs).map(copy);
         let files: io::Result<Vec<_>> = copies.chain(scan.links.iter().map(link)).collect();
-        if Scan::of(work, &self.folder, &self.saved.logs).files != scan.files {
+        if Scan::read(work, &self.folder, &self.saved.logs).files != scan.files {
             return Ok(());
         }
         let (key, assignment) = (self.attempt.key(), &self.attempt.assignment);
@@ -358,7 +362,7 @@ impl Snapshots {
             rank: key.member,
             step: written
                 .keys()
-                .filter_map(|path| completeness::step_in(&path[self.folder.len()..]))
+                .filter_map(|path| completeness::parse_step(&path[self.folder.len()..]))
                 .max(),
             count: if key.member == 0 {
                 1
@@ -367,7 +371,7 @@ impl Snapshots {
             },
             saved_us: times.fold(earliest_us, u64::max),
             started_us: self.saved.started_us,
-            tolerance_us: Some(self.pace.tolerance_us()),
+            tolerance_us: Some(self.cadence.tolerance_us()),
             retain: assignment.workload.launch.keep_checkpoints,
             paths: vec![self.folder.clone()],
             files: files?,

@@ -6,8 +6,10 @@
 
 use agent_core::Key;
 use agent_host::disk::replace;
-use agent_runtime::attempt::container::{Record, labelled_key};
-use agent_runtime::attempt::exit::{WITNESSED, Witnessed, ends, witnessed};
+use agent_runtime::attempt::container::{ContainerRecord, key_from_labels};
+use agent_runtime::attempt::exit::{
+    CONTAINER_END_FILE, ContainerEnd, is_stop_signal, read_container_end,
+};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
 use serde::Deserialize;
 use std::collections::HashMap;
@@ -21,12 +23,12 @@ const REQUEST: &[u8] = b"GET /events?since=1&filters=\
     %7B%22type%22%3A%5B%22container%22%5D%2C%22event%22%3A%5B%22kill%22%2C%22die%22%5D%7D HTTP/1.0\r\n\
     Host: docker\r\n\r\n";
 /// An event carries all labels of its image. A line that is longer is no event.
-const LONGEST_EVENT_BYTES: usize = 1 << 20;
+const MAX_EVENT_BYTES: usize = 1 << 20;
 
 /// An event, as far as it counts here.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Event {
+struct DockerEvent {
     action: String,
     actor: Actor,
 }
@@ -39,37 +41,37 @@ struct Actor {
     attributes: HashMap<String, String>,
 }
 
-impl Event {
-    fn says(&self) -> Option<Witnessed> {
+impl DockerEvent {
+    fn outcome(&self) -> Option<ContainerEnd> {
         let signal = self.actor.attributes.get("signal").map(String::as_str);
         match self.action.as_str() {
-            "die" => Some(Witnessed::Ended),
-            "kill" if signal.is_none_or(ends) => Some(Witnessed::Stopped),
+            "die" => Some(ContainerEnd::Ended),
+            "kill" if signal.is_none_or(is_stop_signal) => Some(ContainerEnd::Stopped),
             _ => None,
         }
     }
 
     /// The attempt whose container it is about, if it is one of these.
     fn attempt(&self, attempts: &Path) -> Option<PathBuf> {
-        let key = labelled_key(&self.actor.attributes)?;
+        let key = key_from_labels(&self.actor.attributes)?;
         let folder = attempts.join(key.to_string());
-        let container = Record::container_of(&folder)?;
+        let container = ContainerRecord::container_of(&folder)?;
         (container == self.actor.container).then_some(folder)
     }
 }
 
 /// The engine's events, as they come.
-pub(super) struct EngineEvents {
+pub(super) struct DockerEventStream {
     pub(super) stream: UnixStream,
     input: Vec<u8>,
 }
 
-impl EngineEvents {
+impl DockerEventStream {
     /// Never waits for the engine.
-    pub(super) fn ask(engine: &Path) -> io::Result<Self> {
+    pub(super) fn subscribe(daemon: &Path) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
-        connect(&socket, &SocketAddrUnix::new(engine)?)?;
+        connect(&socket, &SocketAddrUnix::new(daemon)?)?;
         let mut stream = UnixStream::from(socket);
         stream.write_all(REQUEST)?;
         Ok(Self {
@@ -79,7 +81,7 @@ impl EngineEvents {
     }
 
     /// Takes what has come. False once nothing more will.
-    pub(super) fn hear(&mut self, attempts: &Path) -> bool {
+    pub(super) fn read_events(&mut self, attempts: &Path) -> bool {
         let mut chunk = [0; 64 << 10];
         let is_open = loop {
             match self.stream.read(&mut chunk) {
@@ -88,18 +90,18 @@ impl EngineEvents {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => break error.kind() == io::ErrorKind::WouldBlock,
             }
-            self.take_lines(attempts);
-            if self.input.len() > LONGEST_EVENT_BYTES {
+            self.process_lines(attempts);
+            if self.input.len() > MAX_EVENT_BYTES {
                 break false;
             }
         };
         if !is_open {
-            note_left(attempts);
+            mark_left_running(attempts);
         }
         is_open
     }
 
-    fn take_lines(&mut self, attempts: &Path) {
+    fn process_lines(&mut self, attempts: &Path) {
         let Some(end) = self.input.iter().rposition(|byte| *byte == b'\n') else {
             return;
         };
@@ -107,20 +109,22 @@ impl EngineEvents {
         let lines = std::mem::replace(&mut self.input, rest);
         // The answer's own head is no JSON.
         let events = lines.split(|byte| *byte == b'\n');
-        let events = events.filter_map(|line| serde_json::from_slice::<Event>(line).ok());
+        let events = events.filter_map(|line| serde_json::from_slice::<DockerEvent>(line).ok());
         for event in events {
-            if let (Some(seen), Some(attempt)) = (event.says(), event.attempt(attempts)) {
-                note(&attempt, seen);
+            if let (Some(outcome), Some(attempt)) = (event.outcome(), event.attempt(attempts)) {
+                record_outcome(&attempt, outcome);
             }
         }
     }
 }
 
 /// The first that is said of its end counts: who was told to end has not ended by itself.
-fn note(attempt: &Path, seen: Witnessed) {
-    if matches!(witnessed(attempt), None | Some(Witnessed::LeftRunning))
-        && let Ok(seen) = serde_json::to_vec(&seen)
-        && let Err(error) = replace(attempt, WITNESSED, &seen)
+fn record_outcome(attempt: &Path, outcome: ContainerEnd) {
+    if matches!(
+        read_container_end(attempt),
+        None | Some(ContainerEnd::LeftRunning)
+    ) && let Ok(outcome) = serde_json::to_vec(&outcome)
+        && let Err(error) = replace(attempt, CONTAINER_END_FILE, &outcome)
     {
         let _ = writeln!(
             io::stderr(),
@@ -131,20 +135,20 @@ fn note(attempt: &Path, seen: Witnessed) {
 }
 
 /// Containers whose engine stops in order have been told to end by now.
-fn note_left(attempts: &Path) {
-    for attempt in with_containers(attempts) {
-        note(&attempt, Witnessed::LeftRunning);
+fn mark_left_running(attempts: &Path) {
+    for attempt in container_attempts(attempts) {
+        record_outcome(&attempt, ContainerEnd::LeftRunning);
     }
 }
 
 /// Folders of the attempts whose container was to be started.
-pub(super) fn with_containers(attempts: &Path) -> impl Iterator<Item = PathBuf> {
+pub(super) fn container_attempts(attempts: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(attempts).into_iter().flatten().flatten();
-    let names_one = |name: &str| name.parse::<Key>().is_ok();
+    let is_key = |name: &str| name.parse::<Key>().is_ok();
     entries
-        .filter(move |entry| entry.file_name().to_str().is_some_and(names_one))
+        .filter(move |entry| entry.file_name().to_str().is_some_and(is_key))
         .map(|entry| entry.path())
-        .filter(|attempt| Record::container_of(attempt).is_some())
+        .filter(|attempt| ContainerRecord::container_of(attempt).is_some())
 }
 
 #[cfg(test)]
@@ -164,39 +168,42 @@ mod tests {
     }
 
     /// What is written down after an engine has said this and gone away.
-    fn after(said: &[String]) -> Option<Witnessed> {
+    fn outcome_after(lines: &[String]) -> Option<ContainerEnd> {
         let attempts = tempfile::tempdir().unwrap();
         let attempt = attempts.path().join("run-17-1-0");
         fs::create_dir(&attempt).unwrap();
-        Record::now(CONTAINER).write(&attempt).unwrap();
-        let (stream, mut engine) = UnixStream::pair().unwrap();
-        let mut events = EngineEvents {
+        ContainerRecord::now(CONTAINER).write(&attempt).unwrap();
+        let (stream, mut daemon) = UnixStream::pair().unwrap();
+        let mut events = DockerEventStream {
             stream,
             input: Vec::new(),
         };
-        engine
+        daemon
             .write_all(b"HTTP/1.0 200 OK\r\nServer: Docker\r\n\r\n")
             .unwrap();
-        engine.write_all(said.concat().as_bytes()).unwrap();
-        drop(engine);
-        assert!(!events.hear(attempts.path()));
-        witnessed(&attempt)
+        daemon.write_all(lines.concat().as_bytes()).unwrap();
+        drop(daemon);
+        assert!(!events.read_events(attempts.path()));
+        read_container_end(&attempt)
     }
 
     #[test]
-    fn a_container_that_is_told_to_end_is_known_from_one_that_ends_by_itself_or_is_left_alone() {
-        let told = |signal| event("kill", signal, CONTAINER);
+    fn distinguishes_stopped_exited_and_still_running_containers() {
+        let killed = |signal| event("kill", signal, CONTAINER);
         let died = || event("die", "", CONTAINER);
         let table = [
-            (vec![told("15"), died()], Witnessed::Stopped),
-            (vec![told("9"), died()], Witnessed::Stopped),
-            (vec![died()], Witnessed::Ended),
-            (vec![told("10"), died()], Witnessed::Ended),
-            (vec![], Witnessed::LeftRunning),
-            (vec![event("kill", "15", "another")], Witnessed::LeftRunning),
+            (vec![killed("15"), died()], ContainerEnd::Stopped),
+            (vec![killed("9"), died()], ContainerEnd::Stopped),
+            (vec![died()], ContainerEnd::Ended),
+            (vec![killed("10"), died()], ContainerEnd::Ended),
+            (vec![], ContainerEnd::LeftRunning),
+            (
+                vec![event("kill", "15", "another")],
+                ContainerEnd::LeftRunning,
+            ),
         ];
-        for (said, expected) in table {
-            assert_eq!(after(&said), Some(expected), "{said:?}");
+        for (lines, expected) in table {
+            assert_eq!(outcome_after(&lines), Some(expected), "{lines:?}");
         }
     }
 }

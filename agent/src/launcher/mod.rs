@@ -16,13 +16,13 @@ mod server;
 mod spawn;
 mod watchdog;
 
-pub(crate) use cgroup::group_for_workloads;
-pub(crate) use peer_auth::AGENTS_LOCK;
-pub(crate) use protocol::knows_file_rules;
-pub use protocol::{Answer, Event, Request, Running, StartRequest, decode, encode};
+pub(crate) use cgroup::workload_cgroup_root;
+pub(crate) use peer_auth::AGENT_LOCK_FILE;
+pub(crate) use protocol::supports_file_rules;
+pub use protocol::{Event, Request, Response, RunningProcess, StartRequest, decode, encode};
 pub use server::main;
 pub(crate) use watchdog::has_fenced;
-pub use watchdog::{Watch, Word};
+pub use watchdog::{WatchdogClient, WatchdogUpdate};
 
 use std::path::{Path, PathBuf};
 

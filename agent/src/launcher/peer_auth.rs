@@ -7,12 +7,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 /// What the agent holds locked in its own folder, for as long as it lives.
-pub(crate) const AGENTS_LOCK: &str = "agent.lock";
+pub(crate) const AGENT_LOCK_FILE: &str = "agent.lock";
 
 /// Where that is for the launcher with this socket, `AGENT/launcher/launcher.sock`.
-pub(super) fn agents_lock(socket: &Path) -> PathBuf {
+pub(super) fn agent_lock_path(socket: &Path) -> PathBuf {
     let agent = socket.parent().and_then(Path::parent);
-    agent.unwrap_or(Path::new("/")).join(AGENTS_LOCK)
+    agent.unwrap_or(Path::new("/")).join(AGENT_LOCK_FILE)
 }
 
 /// Whether whoever connects holds this lock. Where there is no such file, no agent of this version has been here, and
@@ -22,20 +22,20 @@ pub(super) fn is_agent(stream: &UnixStream, lock: &Path) -> bool {
         return true;
     };
     let peer = socket_peercred(stream);
-    peer.is_ok_and(|peer| is_held(&locks, lock.ino(), peer.pid.as_raw_nonzero().get()))
+    peer.is_ok_and(|peer| holds_flock(&locks, lock.ino(), peer.pid.as_raw_nonzero().get()))
 }
 
 /// Whether a process has an exclusive `flock` on the file with this number: `1: FLOCK  ADVISORY  WRITE 712 fe:00:4711 0 EOF`.
 /// The device's number is no help, for some file systems show programs another.
-fn is_held(locks: &str, file: u64, process: i32) -> bool {
+fn holds_flock(locks: &str, file: u64, process: i32) -> bool {
     locks.lines().any(|line| {
         let mut words = line.split_whitespace().skip(1);
-        let is_whole = words.next() == Some("FLOCK") && words.nth(1) == Some("WRITE");
+        let is_exclusive = words.next() == Some("FLOCK") && words.nth(1) == Some("WRITE");
         let holder = words.next().and_then(|word| word.parse::<i32>().ok());
-        let held = words.next().and_then(|word| word.rsplit(':').next());
-        is_whole
+        let inode = words.next().and_then(|word| word.rsplit(':').next());
+        is_exclusive
             && holder == Some(process)
-            && held.and_then(|number| number.parse().ok()) == Some(file)
+            && inode.and_then(|number| number.parse().ok()) == Some(file)
     })
 }
 
@@ -45,9 +45,9 @@ mod tests {
     use agent_host::file_lock::FileLock;
 
     #[test]
-    fn whoever_holds_the_lock_is_the_agent_and_nobody_else() {
+    fn accepts_only_the_lock_holder() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(AGENTS_LOCK);
+        let path = folder.path().join(AGENT_LOCK_FILE);
         let (stream, _other) = UnixStream::pair().unwrap();
         assert!(is_agent(&stream, &path), "there has been no agent");
         let file = fs::File::create(&path).unwrap();
@@ -59,14 +59,14 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_of_another_file_process_or_kind_does_not_count() {
+    fn ignores_locks_with_other_inode_pid_or_type() {
         let locks = "1: FLOCK  ADVISORY  WRITE 712 fe:00:4711 0 EOF\n\
                      1: -> FLOCK  ADVISORY  WRITE 713 fe:00:4711 0 EOF\n\
                      2: POSIX  ADVISORY  WRITE 714 fe:00:4711 0 EOF\n\
                      3: FLOCK  ADVISORY  READ 715 fe:00:4711 0 EOF\n";
-        assert!(is_held(locks, 4711, 712));
+        assert!(holds_flock(locks, 4711, 712));
         for (file, process) in [(4712, 712), (4711, 713), (4711, 714), (4711, 715)] {
-            assert!(!is_held(locks, file, process), "{file} {process}");
+            assert!(!holds_flock(locks, file, process), "{file} {process}");
         }
     }
 }

@@ -3,17 +3,17 @@
 //! Both ends come from the same build in the common case, and from two builds after an upgrade: fields
 //! may be added, none may change its meaning.
 
-use crate::sandbox::{FileRules, Means};
+use crate::sandbox::{FileRules, SandboxSupport};
 use agent_runtime::attempt::exit::ExitRecord;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 
 /// Beside its socket: what a launcher can do that older ones cannot.
-pub(crate) const KNOWS: &str = "launcher.knows";
+pub(crate) const CAPABILITIES_FILE: &str = "launcher.knows";
 pub(crate) const FILE_RULES: &str = "file-rules";
 /// Largest frame. A start is a few kilobytes; the agent sends at most a few hundred at once.
-pub const FRAME_LIMIT_BYTES: usize = 64 << 20;
+pub const MAX_FRAME_BYTES: usize = 64 << 20;
 
 /// From the agent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,16 +54,16 @@ pub struct StartRequest {
 /// From the launcher.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Answer {
+pub enum Response {
     /// First on every connection: what lives.
-    Table(Vec<Running>),
+    Table(Vec<RunningProcess>),
     /// What happened, in order.
     Events(Vec<Event>),
 }
 
 /// A live workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Running {
+pub struct RunningProcess {
     /// Name.
     pub name: String,
     /// Its process, leader of its group.
@@ -74,7 +74,7 @@ pub struct Running {
     pub at_us: u64,
     /// What holds it to its [`FileRules`]; absent: it has none, or its launcher knows of none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub confined_by: Option<Means>,
+    pub confined_by: Option<SandboxSupport>,
 }
 
 /// What happened to a workload.
@@ -82,7 +82,7 @@ pub struct Running {
 #[serde(rename_all = "kebab-case")]
 pub enum Event {
     /// It lives, or lived already when asked for again.
-    Started(Running),
+    Started(RunningProcess),
     /// It could not be started and never will.
     Failed {
         /// Name.
@@ -109,7 +109,7 @@ pub fn encode(message: &impl Serialize, buffer: &mut Vec<u8>) -> io::Result<()> 
     let length = buffer.len() - start - 4;
     let length = u32::try_from(length)
         .ok()
-        .filter(|length| *length as usize <= FRAME_LIMIT_BYTES)
+        .filter(|length| *length as usize <= MAX_FRAME_BYTES)
         .ok_or_else(|| io::Error::other(format!("a frame of {length} bytes is too long")))?;
     buffer[start..start + 4].copy_from_slice(&length.to_le_bytes());
     Ok(())
@@ -121,9 +121,9 @@ pub fn decode<T: for<'a> Deserialize<'a>>(buffer: &mut Vec<u8>) -> io::Result<Op
         return Ok(None);
     };
     let length = u32::from_le_bytes(*head) as usize;
-    if length > FRAME_LIMIT_BYTES {
+    if length > MAX_FRAME_BYTES {
         return Err(io::Error::other(format!(
-            "a frame of {length} bytes, the limit is {FRAME_LIMIT_BYTES}"
+            "a frame of {length} bytes, the limit is {MAX_FRAME_BYTES}"
         )));
     }
     if buffer.len() < 4 + length {
@@ -135,6 +135,7 @@ pub fn decode<T: for<'a> Deserialize<'a>>(buffer: &mut Vec<u8>) -> io::Result<Op
 }
 
 /// Whether the launcher with its socket in this folder keeps its workloads from files.
-pub(crate) fn knows_file_rules(folder: &Path) -> bool {
-    std::fs::read_to_string(folder.join(KNOWS)).is_ok_and(|known| known == FILE_RULES)
+pub(crate) fn supports_file_rules(folder: &Path) -> bool {
+    std::fs::read_to_string(folder.join(CAPABILITIES_FILE))
+        .is_ok_and(|capabilities| capabilities == FILE_RULES)
 }

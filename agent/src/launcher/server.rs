@@ -1,13 +1,14 @@
 //! The launcher's one loop: starts asked for, ends of children, and who listens.
 
-use super::docker_events::EngineEvents;
+use super::docker_events::DockerEventStream;
 use super::protocol::{
-    Answer, Event, FILE_RULES, KNOWS, Request, Running, StartRequest, decode, encode,
+    CAPABILITIES_FILE, Event, FILE_RULES, Request, Response, RunningProcess, StartRequest, decode,
+    encode,
 };
-use super::spawn::{self, Spawned, stop_signal};
-use super::watchdog::{self, Due, Watchdog};
+use super::spawn::{self, SpawnOutcome, stop_signal};
+use super::watchdog::{self, FenceAction, Watchdog};
 use super::{cgroup, peer_auth};
-use crate::sandbox::Means;
+use crate::sandbox::SandboxSupport;
 use agent_host::disk::ignore_missing;
 use agent_host::unix_socket::short_path;
 use agent_host::{clock, signals};
@@ -32,54 +33,54 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// With no child and no agent for this long, nothing needs a launcher.
-const LINGER: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A service manager gives up on a minute of silence.
-const TELL_ALIVE_EVERY: Duration = Duration::from_secs(10);
+const NOTIFY_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a service looks whether the launcher that an agent has started has ended.
-const TAKE_OVER_EVERY: Duration = Duration::from_secs(5);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Starts between two looks at ends and connections: a fork takes about a millisecond, so an end waits
 /// at most a few of them.
-const STARTS_A_TURN: usize = 4;
+const MAX_STARTS_PER_ITERATION: usize = 4;
 /// An agent that does not read is cut off here; it comes back and reads the table instead.
-const BACKLOG_LIMIT_BYTES: usize = 64 << 20;
+const MAX_BACKLOG_BYTES: usize = 64 << 20;
 /// What a stop grants, where the record does not say it.
-const USUAL_GRACE: Duration = Duration::from_secs(30);
+const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 /// Open files of a workload, unless the machine's hard limit is lower.
-const OPEN_FILES: u64 = 65_536;
+const MAX_OPEN_FILES: u64 = 65_536;
 
 const LISTENER: u64 = 0;
-const ENGINE: u64 = u64::MAX - 3;
-const STOPPED: u64 = u64::MAX - 2;
-const LEASE_TOLD: u64 = u64::MAX - 1;
-const LEASE_DUE: u64 = u64::MAX;
+const DOCKER_EVENTS: u64 = u64::MAX - 3;
+const STOP_SIGNAL: u64 = u64::MAX - 2;
+const LEASE_UPDATE: u64 = u64::MAX - 1;
+const LEASE_TIMER: u64 = u64::MAX;
 /// Tokens above are connections, below are process ids of children.
 const FIRST_CONNECTION: u64 = 1 << 40;
 
 /// Runs the launcher until nothing needs it, or as a service until that is stopped, which tells by `alive` that it is,
 /// some times a minute. Call it on the main thread of a fresh process, before any other thread exists.
-pub fn main(socket: &Path, alive: Option<fn()>) -> ExitCode {
-    match Launcher::open(socket, alive) {
+pub fn main(socket: &Path, notify_alive: Option<fn()>) -> ExitCode {
+    match Launcher::open(socket, notify_alive) {
         // Another launcher serves this folder: that one is as good.
         Ok(None) => ExitCode::SUCCESS,
-        Ok(Some(mut launcher)) => match launcher.run(alive) {
+        Ok(Some(mut launcher)) => match launcher.run(notify_alive) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => failed(socket, &error),
+            Err(error) => report_failure(socket, &error),
         },
-        Err(error) => failed(socket, &error),
+        Err(error) => report_failure(socket, &error),
     }
 }
 
-fn failed(socket: &Path, error: &io::Error) -> ExitCode {
+fn report_failure(socket: &Path, error: &io::Error) -> ExitCode {
     // Standard error is the launcher's log file.
     let _ = writeln!(io::stderr(), "launcher {}: {error}", socket.display());
     ExitCode::FAILURE
 }
 
 struct Child {
-    running: Running,
+    running: RunningProcess,
     folder: PathBuf,
     handle: OwnedFd,
-    is_told_to_end: bool,
+    sigterm_sent: bool,
 }
 
 impl Child {
@@ -103,8 +104,8 @@ impl Child {
     }
 
     /// The same, but asks it to end only once: a script that saves its work takes a second time for the last word.
-    fn tell(&mut self, signal: Signal) {
-        if signal != Signal::TERM || !std::mem::replace(&mut self.is_told_to_end, true) {
+    fn signal_deduplicated(&mut self, signal: Signal) {
+        if signal != Signal::TERM || !std::mem::replace(&mut self.sigterm_sent, true) {
             self.signal(signal);
         }
     }
@@ -116,7 +117,7 @@ struct Connection {
     output: Vec<u8>,
     wants_to_write: bool,
     /// It has the table; events come after it.
-    greeted: bool,
+    table_sent: bool,
 }
 
 struct Launcher {
@@ -124,59 +125,59 @@ struct Launcher {
     poll: OwnedFd,
     /// Held for life: one launcher for each folder.
     _lock: File,
-    own: Pid,
+    pid: Pid,
     children: HashMap<u64, Child>,
     names: HashMap<String, u64>,
     connections: BTreeMap<u64, Connection>,
     next_connection: u64,
     queue: VecDeque<StartRequest>,
     watchdog: Watchdog,
-    engine: Option<EngineEvents>,
+    docker_events: Option<DockerEventStream>,
     idle_since: Option<Instant>,
     /// By this a service hears that it is to stop.
     stop_signal: Option<SignalFd>,
     /// It is being stopped, and its children have until then.
-    ends_at: Option<Instant>,
+    shutdown_deadline: Option<Instant>,
     /// By what its children are kept from files.
-    means: Means,
+    sandbox_support: SandboxSupport,
     /// Locked by the agent, whom alone it obeys.
-    agents_lock: PathBuf,
+    agent_lock_path: PathBuf,
 }
 
 impl Launcher {
     /// `None` where another one serves. A service would only be started again, and waits until that one has ended.
-    fn open(socket: &Path, alive: Option<fn()>) -> io::Result<Option<Self>> {
+    fn open(socket: &Path, notify_alive: Option<fn()>) -> io::Result<Option<Self>> {
         // Fails where we are a session leader already, which is what we want to be.
         let _ = rustix::process::setsid();
         let (folder, short) = short_path(socket)?;
         let lock = File::create(short.with_extension("lock"))?;
         while rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
-            let Some(alive) = alive else {
+            let Some(notify_alive) = notify_alive else {
                 return Ok(None);
             };
             // The agent is not to be kept from starting: it is served as it was.
-            alive();
-            std::thread::sleep(TAKE_OVER_EVERY);
+            notify_alive();
+            std::thread::sleep(LOCK_RETRY_INTERVAL);
         }
         // First: whoever reaches the launcher tells it of the lease at once, and then has it start things.
         let watchdog = Watchdog::open(socket)?;
         ignore_missing(fs::remove_file(&short))?;
         // Before the agent can reach it.
-        fs::write(short.with_file_name(KNOWS), FILE_RULES)?;
-        cgroup::take(&short, alive.is_some())?;
+        fs::write(short.with_file_name(CAPABILITIES_FILE), FILE_RULES)?;
+        cgroup::init(&short, notify_alive.is_some())?;
         let listener = UnixListener::bind(&short)?;
         fs::set_permissions(&short, fs::Permissions::from_mode(0o600))?;
         drop(folder);
         listener.set_nonblocking(true)?;
-        limit_children();
+        set_inherited_rlimits();
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-        let signal = alive.map(|_| wait_for_stop()).transpose()?;
+        let signal = notify_alive.map(|_| stop_signal_fd()).transpose()?;
         let watched = [
             (listener.as_fd(), LISTENER),
-            (watchdog.socket.as_fd(), LEASE_TOLD),
-            (watchdog.timer.as_fd(), LEASE_DUE),
+            (watchdog.socket.as_fd(), LEASE_UPDATE),
+            (watchdog.timer.as_fd(), LEASE_TIMER),
         ];
-        let stop = signal.iter().map(|signal| (signal.as_fd(), STOPPED));
+        let stop = signal.iter().map(|signal| (signal.as_fd(), STOP_SIGNAL));
         for (descriptor, token) in watched.into_iter().chain(stop) {
             let token = epoll::EventData::new_u64(token);
             epoll::add(&poll, descriptor, token, epoll::EventFlags::IN)?;
@@ -185,30 +186,30 @@ impl Launcher {
             listener,
             poll,
             _lock: lock,
-            own: getpid(),
+            pid: getpid(),
             children: HashMap::new(),
             names: HashMap::new(),
             connections: BTreeMap::new(),
             next_connection: FIRST_CONNECTION,
             queue: VecDeque::new(),
             watchdog,
-            engine: None,
+            docker_events: None,
             idle_since: Some(Instant::now()),
             stop_signal: signal,
-            ends_at: None,
-            means: Means::here(),
-            agents_lock: peer_auth::agents_lock(socket),
+            shutdown_deadline: None,
+            sandbox_support: SandboxSupport::detect(),
+            agent_lock_path: peer_auth::agent_lock_path(socket),
         }))
     }
 
-    fn run(&mut self, alive: Option<fn()>) -> io::Result<()> {
+    fn run(&mut self, notify_alive: Option<fn()>) -> io::Result<()> {
         let mut ready = Vec::with_capacity(256);
         loop {
-            if let Some(alive) = alive {
-                alive();
+            if let Some(notify_alive) = notify_alive {
+                notify_alive();
             }
-            if let Some(ends_at) = self.ends_at
-                && (self.children.is_empty() || Instant::now() >= ends_at)
+            if let Some(shutdown_deadline) = self.shutdown_deadline
+                && (self.children.is_empty() || Instant::now() >= shutdown_deadline)
             {
                 // The kernel would end them with this process, but not what they have started.
                 for child in self.children.values() {
@@ -220,23 +221,23 @@ impl Launcher {
                 && self.connections.is_empty()
                 && self.queue.is_empty()
                 // Containers may live of which it knows nothing yet.
-                && !self.watchdog.is_waiting();
+                && !self.watchdog.is_armed();
             let wait = if !self.queue.is_empty() {
                 self.idle_since = None;
                 Some(Duration::ZERO)
-            } else if alive.is_some() {
-                let soon = Instant::now() + TELL_ALIVE_EVERY;
-                let next = self.ends_at.map_or(soon, |at| at.min(soon));
+            } else if notify_alive.is_some() {
+                let soon = Instant::now() + NOTIFY_INTERVAL;
+                let next = self.shutdown_deadline.map_or(soon, |at| at.min(soon));
                 Some(next.saturating_duration_since(Instant::now()))
             } else if idle {
                 let since = *self.idle_since.get_or_insert_with(Instant::now);
-                let left = LINGER.saturating_sub(since.elapsed());
-                if !left.is_zero() {
-                    Some(left)
+                let remaining = IDLE_TIMEOUT.saturating_sub(since.elapsed());
+                if !remaining.is_zero() {
+                    Some(remaining)
                 } else if self.watchdog.has_containers() {
                     // Who ends them has yet to be written down.
                     self.idle_since = None;
-                    Some(LINGER)
+                    Some(IDLE_TIMEOUT)
                 } else {
                     return Ok(());
                 }
@@ -257,76 +258,78 @@ impl Launcher {
             for event in &ready {
                 match event.data.u64() {
                     LISTENER => self.accept(),
-                    LEASE_TOLD => {
-                        self.watchdog.hear()?;
-                        self.follow_engine();
+                    LEASE_UPDATE => {
+                        self.watchdog.receive_updates()?;
+                        self.subscribe_to_docker();
                     }
-                    ENGINE => self.hear_engine(),
-                    LEASE_DUE => self.fence()?,
-                    STOPPED => self.stop(),
-                    token if token >= FIRST_CONNECTION => self.converse(token, event.flags),
+                    DOCKER_EVENTS => self.read_docker_events(),
+                    LEASE_TIMER => self.fence()?,
+                    STOP_SIGNAL => self.stop(),
+                    token if token >= FIRST_CONNECTION => {
+                        self.handle_connection(token, event.flags)
+                    }
                     token => self.reap(token, &mut events),
                 }
             }
-            if self.ends_at.is_some() {
+            if self.shutdown_deadline.is_some() {
                 // An agent that is still there asks whoever comes next.
                 self.queue.clear();
             }
-            for _ in 0..STARTS_A_TURN {
+            for _ in 0..MAX_STARTS_PER_ITERATION {
                 let Some(request) = self.queue.pop_front() else {
                     break;
                 };
                 self.start(request, &mut events);
             }
             if !events.is_empty() {
-                self.tell(&Answer::Events(events));
+                self.broadcast(&Response::Events(events));
             }
             if self.queue.is_empty() {
-                self.greet();
+                self.send_tables();
             }
         }
     }
 
     /// Has the engine tell what it does to containers. One that is away is asked when the agent says again where it is.
-    fn follow_engine(&mut self) {
-        let Some(engine) = self
+    fn subscribe_to_docker(&mut self) {
+        let Some(daemon_socket) = self
             .watchdog
             .watch()
             .and_then(|watch| watch.engine.as_ref())
         else {
             return;
         };
-        if self.engine.is_none()
-            && let Ok(events) = EngineEvents::ask(engine)
+        if self.docker_events.is_none()
+            && let Ok(events) = DockerEventStream::subscribe(daemon_socket)
         {
-            let token = epoll::EventData::new_u64(ENGINE);
+            let token = epoll::EventData::new_u64(DOCKER_EVENTS);
             let added = epoll::add(&self.poll, &events.stream, token, epoll::EventFlags::IN);
-            self.engine = added.is_ok().then_some(events);
+            self.docker_events = added.is_ok().then_some(events);
         }
     }
 
-    fn hear_engine(&mut self) {
-        if let (Some(events), Some(watch)) = (&mut self.engine, self.watchdog.watch())
-            && !events.hear(&watch.attempts)
+    fn read_docker_events(&mut self) {
+        if let (Some(events), Some(watch)) = (&mut self.docker_events, self.watchdog.watch())
+            && !events.read_events(&watch.attempts)
         {
-            self.engine = None;
+            self.docker_events = None;
         }
     }
 
     /// Sends the table to those who have come. Only when nothing that an earlier agent asked for is still
     /// to be started: what a table does not name and the disk says was started is taken for dead.
-    fn greet(&mut self) {
+    fn send_tables(&mut self) {
         let new: Vec<u64> = self
             .connections
             .iter()
-            .filter(|(_, connection)| !connection.greeted)
+            .filter(|(_, connection)| !connection.table_sent)
             .map(|(token, _)| *token)
             .collect();
         for token in new {
             let table = self.children.values().map(|child| child.running.clone());
-            let table = Answer::Table(table.collect());
+            let table = Response::Table(table.collect());
             if let Some(connection) = self.connections.get_mut(&token) {
-                connection.greeted = true;
+                connection.table_sent = true;
                 if encode(&table, &mut connection.output).is_err() {
                     self.connections.remove(&token);
                 }
@@ -337,13 +340,13 @@ impl Launcher {
 
     fn accept(&mut self) {
         while let Ok((stream, _)) = self.listener.accept() {
-            if !peer_auth::is_agent(&stream, &self.agents_lock) {
+            if !peer_auth::is_agent(&stream, &self.agent_lock_path) {
                 let _ = writeln!(io::stderr(), "launcher: a stranger was turned away");
                 continue;
             }
             // A new agent comes after the old one has died: take all the old one had sent first.
             for token in self.connections.keys().copied().collect::<Vec<_>>() {
-                self.converse(token, epoll::EventFlags::IN);
+                self.handle_connection(token, epoll::EventFlags::IN);
             }
             let token = self.next_connection;
             self.next_connection += 1;
@@ -352,7 +355,7 @@ impl Launcher {
                 input: Vec::new(),
                 output: Vec::new(),
                 wants_to_write: false,
-                greeted: false,
+                table_sent: false,
             };
             let added = connection.stream.set_nonblocking(true).is_ok()
                 && epoll::add(
@@ -368,7 +371,7 @@ impl Launcher {
         }
     }
 
-    fn converse(&mut self, token: u64, flags: epoll::EventFlags) {
+    fn handle_connection(&mut self, token: u64, flags: epoll::EventFlags) {
         if flags.contains(epoll::EventFlags::OUT) {
             self.flush(token);
         }
@@ -411,10 +414,10 @@ impl Launcher {
             let _ = signal.read_signal();
         }
         let graces = self.children.values();
-        let graces = graces.map(|child| records::grace(&child.folder).unwrap_or(USUAL_GRACE));
-        self.ends_at = Some(Instant::now() + graces.max().unwrap_or_default());
+        let graces = graces.map(|child| records::grace(&child.folder).unwrap_or(DEFAULT_GRACE));
+        self.shutdown_deadline = Some(Instant::now() + graces.max().unwrap_or_default());
         for child in self.children.values_mut() {
-            child.tell(Signal::TERM);
+            child.signal_deduplicated(Signal::TERM);
         }
     }
 
@@ -422,9 +425,9 @@ impl Launcher {
     fn fence(&mut self) -> io::Result<()> {
         let signal = match self.watchdog.due(clock::now().boottime_us)? {
             // An agent that is there asks them itself.
-            Some(Due::Stop) if !self.connections.is_empty() => return Ok(()),
-            Some(Due::Stop) => Signal::TERM,
-            Some(Due::Kill) => Signal::KILL,
+            Some(FenceAction::Stop) if !self.connections.is_empty() => return Ok(()),
+            Some(FenceAction::Stop) => Signal::TERM,
+            Some(FenceAction::Kill) => Signal::KILL,
             None => return Ok(()),
         };
         let fenced = self
@@ -437,8 +440,8 @@ impl Launcher {
                 "launcher: {} is fenced: the node's lease ends, and its agent did nothing",
                 child.running.name
             );
-            watchdog::mark(&child.folder);
-            child.tell(signal);
+            watchdog::mark_fenced(&child.folder);
+            child.signal_deduplicated(signal);
         }
         self.watchdog.signal_others(signal);
         Ok(())
@@ -452,7 +455,7 @@ impl Launcher {
         if let Some(child) = child
             && let Some(signal) = Signal::from_named_raw(signal)
         {
-            child.tell(signal);
+            child.signal_deduplicated(signal);
         }
     }
 
@@ -467,12 +470,12 @@ impl Launcher {
         }
         if self
             .watchdog
-            .refuses(&request.folder, clock::now().boottime_us)
+            .rejects_start(&request.folder, clock::now().boottime_us)
         {
-            watchdog::mark(&request.folder);
+            watchdog::mark_fenced(&request.folder);
             let exit = ExitRecord {
                 lost: Some("it was to start when the node had lost its lease".to_owned()),
-                ..ended_now()
+                ..empty_exit_record()
             };
             let _ = write_exit(&request.folder, &exit);
             events.push(Event::Ended {
@@ -481,17 +484,17 @@ impl Launcher {
             });
             return;
         }
-        let (spawned, started) = spawn::spawn(&request, self.own, self.means);
+        let (spawned, started) = spawn::spawn(&request, self.pid, self.sandbox_support);
         match spawned {
-            Spawned::Known => events.push(known(request)),
-            Spawned::Failed {
+            SpawnOutcome::AlreadyStarted => events.push(recorded_exit_event(request)),
+            SpawnOutcome::Failed {
                 message,
                 node_fault,
             } => {
                 let exit = ExitRecord {
                     failed: Some(message.clone()),
                     node_fault,
-                    ..ended_now()
+                    ..empty_exit_record()
                 };
                 // A full disk cannot keep it; the answer still says so.
                 let _ = write_exit(&request.folder, &exit);
@@ -501,13 +504,13 @@ impl Launcher {
                     node_fault,
                 });
             }
-            Spawned::Process(process) => {
-                let running = Running {
+            SpawnOutcome::Process(process) => {
+                let running = RunningProcess {
                     name: request.name.clone(),
                     process,
                     started_boottime_us: clock::now().boottime_us,
                     at_us: clock::now().wall_us,
-                    confined_by: request.files.is_some().then_some(self.means),
+                    confined_by: request.files.is_some().then_some(self.sandbox_support),
                 };
                 if let Some(started) = started {
                     spawn::record(started, &running);
@@ -522,7 +525,7 @@ impl Launcher {
                                 running: running.clone(),
                                 folder: request.folder,
                                 handle,
-                                is_told_to_end: false,
+                                sigterm_sent: false,
                             },
                         );
                         events.push(Event::Started(running));
@@ -576,13 +579,13 @@ impl Launcher {
         let Some(child) = self.children.remove(&token) else {
             return;
         };
-        let is_stopping = self.ends_at.is_some();
+        let is_stopping = self.shutdown_deadline.is_some();
         let exit = ExitRecord {
             code: status.exit_status(),
             signal: status.terminating_signal(),
             // Also with an exit code of 0: it may have saved its work, and is not done.
             lost: is_stopping.then(|| "its node was being stopped".to_owned()),
-            ..ended_now()
+            ..empty_exit_record()
         };
         if let Err(error) = write_exit(&child.folder, &exit) {
             let _ = writeln!(
@@ -599,17 +602,17 @@ impl Launcher {
     }
 
     /// Tells every agent that listens.
-    fn tell(&mut self, answer: &Answer) {
+    fn broadcast(&mut self, response: &Response) {
         let mut frame = Vec::new();
-        if encode(answer, &mut frame).is_err() {
+        if encode(response, &mut frame).is_err() {
             return;
         }
         for token in self.connections.keys().copied().collect::<Vec<_>>() {
             if let Some(connection) = self.connections.get_mut(&token)
-                && connection.greeted
+                && connection.table_sent
             {
                 connection.output.extend_from_slice(&frame);
-                if connection.output.len() > BACKLOG_LIMIT_BYTES {
+                if connection.output.len() > MAX_BACKLOG_BYTES {
                     self.connections.remove(&token);
                 } else {
                     self.flush(token);
@@ -652,13 +655,13 @@ impl Launcher {
 }
 
 /// The stop signal, as something that can be waited for beside all else.
-fn wait_for_stop() -> io::Result<SignalFd> {
+fn stop_signal_fd() -> io::Result<SignalFd> {
     let signal = stop_signal();
     signal.thread_block()?;
     Ok(SignalFd::with_flags(&signal, SfdFlags::SFD_CLOEXEC)?)
 }
 
-fn ended_now() -> ExitRecord {
+fn empty_exit_record() -> ExitRecord {
     ExitRecord {
         code: None,
         signal: None,
@@ -671,7 +674,7 @@ fn ended_now() -> ExitRecord {
 }
 
 /// A name that was started before and does not live: how it ended, as far as anyone knows.
-fn known(request: StartRequest) -> Event {
+fn recorded_exit_event(request: StartRequest) -> Event {
     match read_exit(&request.folder) {
         Some(ExitRecord {
             failed: Some(message),
@@ -690,14 +693,14 @@ fn known(request: StartRequest) -> Event {
             name: request.name,
             exit: ExitRecord {
                 lost: Some("the launcher that started it died".to_owned()),
-                ..ended_now()
+                ..empty_exit_record()
             },
         },
     }
 }
 
 /// Limits that every child inherits, set once here and not once a fork.
-fn limit_children() {
+fn set_inherited_rlimits() {
     let core = Rlimit {
         current: Some(0),
         maximum: Some(0),
@@ -706,7 +709,7 @@ fn limit_children() {
     let files = getrlimit(Resource::Nofile);
     let wanted = files
         .maximum
-        .map_or(OPEN_FILES, |most| most.min(OPEN_FILES));
+        .map_or(MAX_OPEN_FILES, |max| max.min(MAX_OPEN_FILES));
     let _ = setrlimit(
         Resource::Nofile,
         Rlimit {

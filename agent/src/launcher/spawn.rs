@@ -1,8 +1,8 @@
 //! One fork and exec.
 
 use super::protocol::StartRequest;
-use crate::sandbox::{Confinement, Means};
-use agent_runtime::attempt::exit::{STARTED, keep_room_for_exit};
+use crate::sandbox::{Sandbox, SandboxSupport};
+use agent_runtime::attempt::exit::{STARTED, reserve_exit_space};
 use nix::sys::signal::SigSet;
 use rustix::fs::{Mode, OFlags};
 use std::fs::{File, OpenOptions};
@@ -12,11 +12,11 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 /// What became of a start.
-pub(super) enum Spawned {
+pub(super) enum SpawnOutcome {
     /// It lives as this process.
     Process(u32),
     /// This name was started before.
-    Known,
+    AlreadyStarted,
     /// It cannot be started.
     Failed { message: String, node_fault: bool },
 }
@@ -25,8 +25,8 @@ pub(super) enum Spawned {
 pub(super) fn spawn(
     request: &StartRequest,
     launcher: rustix::process::Pid,
-    means: Means,
-) -> (Spawned, Option<File>) {
+    sandbox_support: SandboxSupport,
+) -> (SpawnOutcome, Option<File>) {
     // Creating this file is the right to start: O_EXCL decides, across restarts of both of us.
     let started = OpenOptions::new()
         .write(true)
@@ -35,7 +35,7 @@ pub(super) fn spawn(
     let started = match started {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            return (Spawned::Known, None);
+            return (SpawnOutcome::AlreadyStarted, None);
         }
         Err(error) => {
             let message = format!("cannot write in {}: {error}", request.folder.display());
@@ -43,20 +43,24 @@ pub(super) fn spawn(
         }
     };
     // Without room now there may be some at the end.
-    let _ = keep_room_for_exit(&request.folder);
-    (fork(request, launcher, means), Some(started))
+    let _ = reserve_exit_space(&request.folder);
+    (fork(request, launcher, sandbox_support), Some(started))
 }
 
-fn node_failure(message: String) -> Spawned {
-    Spawned::Failed {
+fn node_failure(message: String) -> SpawnOutcome {
+    SpawnOutcome::Failed {
         message,
         node_fault: true,
     }
 }
 
-fn fork(request: &StartRequest, launcher: rustix::process::Pid, means: Means) -> Spawned {
+fn fork(
+    request: &StartRequest,
+    launcher: rustix::process::Pid,
+    sandbox_support: SandboxSupport,
+) -> SpawnOutcome {
     let Some((program, arguments)) = request.command.split_first() else {
-        return Spawned::Failed {
+        return SpawnOutcome::Failed {
             message: "the command is empty".to_owned(),
             node_fault: false,
         };
@@ -70,18 +74,18 @@ fn fork(request: &StartRequest, launcher: rustix::process::Pid, means: Means) ->
         Ok(both) => both,
         Err(error) => return node_failure(format!("cannot open the log: {error}")),
     };
-    let mut groups = Vec::with_capacity(request.control_groups.len());
+    let mut cgroups = Vec::with_capacity(request.control_groups.len());
     for path in &request.control_groups {
         match OpenOptions::new().write(true).open(path) {
-            Ok(file) => groups.push(file),
+            Ok(file) => cgroups.push(file),
             Err(error) => return node_failure(format!("cannot open {}: {error}", path.display())),
         }
     }
-    let confinement = request.files.as_ref();
-    let confinement =
-        confinement.map(|rules| Confinement::of_run(rules, means, &request.working_folder));
-    let confinement = match confinement.transpose() {
-        Ok(confinement) => confinement,
+    let sandbox = request.files.as_ref();
+    let sandbox =
+        sandbox.map(|rules| Sandbox::for_run(rules, sandbox_support, &request.working_folder));
+    let sandbox = match sandbox.transpose() {
+        Ok(sandbox) => sandbox,
         Err(error) => {
             let message = format!("it cannot be kept from the platform's files: {error}");
             return node_failure(message);
@@ -102,7 +106,7 @@ fn fork(request: &StartRequest, launcher: rustix::process::Pid, means: Means) ->
         .stdout(output)
         .stderr(errors)
         .process_group(0);
-    let in_child = move || {
+    let pre_exec = move || {
         use rustix::process::{Signal, getppid, set_parent_process_death_signal};
         set_parent_process_death_signal(Some(Signal::KILL))?;
         // The launcher may have died before that call: then nobody would ever kill us.
@@ -111,10 +115,10 @@ fn fork(request: &StartRequest, launcher: rustix::process::Pid, means: Means) ->
                 rustix::io::Errno::OWNERDEAD.raw_os_error(),
             ));
         }
-        for group in &groups {
+        for group in &cgroups {
             rustix::io::write(group.as_fd(), b"0")?;
         }
-        be_spared_no_more();
+        reset_oom_protection();
         stop_signal().thread_unblock()?;
         Ok(())
     };
@@ -127,21 +131,21 @@ fn fork(request: &StartRequest, launcher: rustix::process::Pid, means: Means) ->
         reason = "PR_SET_PDEATHSIG has no safe way in between fork and exec"
     )]
     unsafe {
-        command.pre_exec(in_child);
+        command.pre_exec(pre_exec);
     }
-    if let Some(confinement) = confinement {
-        confinement.put_on(&mut command);
+    if let Some(sandbox) = sandbox {
+        sandbox.apply_to(&mut command);
     }
     match command.spawn() {
-        Ok(child) => Spawned::Process(child.id()),
-        Err(error) => refused(request, program, &error),
+        Ok(child) => SpawnOutcome::Process(child.id()),
+        Err(error) => classify_exec_error(request, program, &error),
     }
 }
 
 /// The kernel spares a service when memory runs out, and would spare what it starts: every program of the machine would
 /// be killed before the run that took it all. One that is spared less than others stays so. Between fork and exec:
 /// system calls alone.
-fn be_spared_no_more() {
+fn reset_oom_protection() {
     let flags = OFlags::RDWR | OFlags::CLOEXEC;
     let Ok(score) = rustix::fs::open(c"/proc/self/oom_score_adj", flags, Mode::empty()) else {
         return;
@@ -153,7 +157,7 @@ fn be_spared_no_more() {
 }
 
 /// Says whose fault a failed exec is, and what was looked for.
-fn refused(request: &StartRequest, program: &str, error: &io::Error) -> Spawned {
+fn classify_exec_error(request: &StartRequest, program: &str, error: &io::Error) -> SpawnOutcome {
     let path = request
         .environment
         .iter()
@@ -196,7 +200,7 @@ fn refused(request: &StartRequest, program: &str, error: &io::Error) -> Spawned 
         ),
         _ => (format!("cannot start {program:?}: {error}"), true),
     };
-    Spawned::Failed {
+    SpawnOutcome::Failed {
         message,
         node_fault,
     }

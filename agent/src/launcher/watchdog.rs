@@ -14,7 +14,7 @@ use agent_core::Lease;
 use agent_host::disk::{ignore_missing, replace};
 use agent_host::processes;
 use agent_host::unix_socket::short_path;
-use agent_runtime::attempt::container::Record;
+use agent_runtime::attempt::container::ContainerRecord;
 use agent_runtime::attempt::exit::read_exit;
 use agent_runtime::attempt::records;
 use rustix::process::Signal;
@@ -33,13 +33,13 @@ use std::sync::{Mutex, PoisonError};
 
 const SOCKET: &str = "lease.sock";
 /// In the folder of an attempt that the watchdog has ended.
-const FENCED: &str = "fenced";
+const FENCED_MARKER: &str = "fenced";
 /// A lease and a path.
-const LONGEST_WORD_BYTES: usize = 8 * 1024;
+const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 
 /// What the agent tells the watchdog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Watch {
+pub struct WatchdogUpdate {
     /// The newest lease; none where nobody could start elsewhere what runs here.
     pub lease: Option<Lease>,
     /// Where the attempts' folders lie.
@@ -49,9 +49,9 @@ pub struct Watch {
     pub engine: Option<PathBuf>,
 }
 
-impl Watch {
+impl WatchdogUpdate {
     /// Tells the launcher that keeps its sockets in this folder.
-    pub fn tell(&self, folder: &Path) -> io::Result<()> {
+    pub fn send(&self, folder: &Path) -> io::Result<()> {
         let (_folder, path) = short_path(&folder.join(SOCKET))?;
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
@@ -63,31 +63,31 @@ impl Watch {
 /// The agent's newest word to the watchdog, kept to be said again: a launcher that has only just been started must not
 /// hold a run of whose lease it knows nothing.
 #[derive(Debug, Default)]
-pub struct Word(Mutex<Option<Watch>>);
+pub struct WatchdogClient(Mutex<Option<WatchdogUpdate>>);
 
-impl Word {
+impl WatchdogClient {
     /// Tells the launcher that keeps its sockets in this folder, and whichever comes after it.
-    pub fn say(&self, watch: Watch, folder: &Path) -> io::Result<()> {
-        let told = watch.tell(folder);
+    pub fn update(&self, watch: WatchdogUpdate, folder: &Path) -> io::Result<()> {
+        let result = watch.send(folder);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(watch);
-        told
+        result
     }
 
     /// To a launcher that was just met, before anything is asked of it.
-    pub(crate) fn repeat(&self, folder: &Path) -> io::Result<()> {
-        let word = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        word.as_ref().map_or(Ok(()), |watch| watch.tell(folder))
+    pub(crate) fn resend(&self, folder: &Path) -> io::Result<()> {
+        let message = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        message.as_ref().map_or(Ok(()), |watch| watch.send(folder))
     }
 }
 
 /// Whether the watchdog has ended the attempt with this folder.
 pub(crate) fn has_fenced(attempt: &Path) -> bool {
-    attempt.join(FENCED).exists()
+    attempt.join(FENCED_MARKER).exists()
 }
 
 /// What the lease's end asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Due {
+pub(super) enum FenceAction {
     /// That they be asked to end, where there is no agent to ask them.
     Stop,
     /// That they end.
@@ -98,8 +98,8 @@ pub(super) struct Watchdog {
     pub(super) socket: UnixDatagram,
     /// By CLOCK_BOOTTIME: a machine that slept past its lease fences as soon as it wakes.
     pub(super) timer: OwnedFd,
-    watch: Option<Watch>,
-    done: Option<Due>,
+    watch: Option<WatchdogUpdate>,
+    last_action: Option<FenceAction>,
 }
 
 impl Watchdog {
@@ -114,12 +114,12 @@ impl Watchdog {
             socket,
             timer: timerfd_create(TimerfdClockId::Boottime, flags)?,
             watch: None,
-            done: None,
+            last_action: None,
         })
     }
 
     /// What the agent said last.
-    pub(super) fn watch(&self) -> Option<&Watch> {
+    pub(super) fn watch(&self) -> Option<&WatchdogUpdate> {
         self.watch.as_ref()
     }
 
@@ -128,13 +128,13 @@ impl Watchdog {
         let Some(watch) = &self.watch else {
             return false;
         };
-        let containers = docker_events::with_containers(&watch.attempts);
-        let containers = containers.filter_map(|attempt| Record::container_of(&attempt));
+        let containers = docker_events::container_attempts(&watch.attempts);
+        let containers = containers.filter_map(|attempt| ContainerRecord::container_of(&attempt));
         let containers: Vec<String> = containers.collect();
         let is_inside = |process: &Path| {
             containers
                 .iter()
-                .any(|one| processes::is_inside(process, one))
+                .any(|one| processes::is_in_container(process, one))
         };
         !containers.is_empty() && processes::any(is_inside)
     }
@@ -144,13 +144,13 @@ impl Watchdog {
     }
 
     /// Takes the agent's newest word.
-    pub(super) fn hear(&mut self) -> io::Result<()> {
-        let mut word = [0; LONGEST_WORD_BYTES];
-        while let Ok(length) = self.socket.recv(&mut word) {
-            match serde_json::from_slice::<Watch>(&word[..length]) {
+    pub(super) fn receive_updates(&mut self) -> io::Result<()> {
+        let mut message = [0; MAX_MESSAGE_BYTES];
+        while let Ok(length) = self.socket.recv(&mut message) {
+            match serde_json::from_slice::<WatchdogUpdate>(&message[..length]) {
                 Ok(watch) => {
                     if watch.lease != self.lease() {
-                        self.done = None;
+                        self.last_action = None;
                     }
                     self.watch = Some(watch);
                 }
@@ -164,38 +164,40 @@ impl Watchdog {
     }
 
     /// What is due now and was not done yet.
-    pub(super) fn due(&mut self, now_us: u64) -> io::Result<Option<Due>> {
-        let due = match (self.lease(), self.done) {
-            (Some(lease), None) if now_us >= lease.stop_at_us() => Some(Due::Stop),
-            (Some(lease), Some(Due::Stop)) if now_us >= lease.kill_at_us() => Some(Due::Kill),
+    pub(super) fn due(&mut self, now_us: u64) -> io::Result<Option<FenceAction>> {
+        let due = match (self.lease(), self.last_action) {
+            (Some(lease), None) if now_us >= lease.stop_at_us() => Some(FenceAction::Stop),
+            (Some(lease), Some(FenceAction::Stop)) if now_us >= lease.kill_at_us() => {
+                Some(FenceAction::Kill)
+            }
             _ => None,
         };
-        self.done = due.or(self.done);
+        self.last_action = due.or(self.last_action);
         self.arm()?;
         Ok(due)
     }
 
     /// Whether there is still something to come.
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(super) fn is_armed(&self) -> bool {
         self.next_us().is_some()
     }
 
     fn next_us(&self) -> Option<u64> {
         let lease = self.lease()?;
-        match self.done {
+        match self.last_action {
             None => Some(lease.stop_at_us()),
-            Some(Due::Stop) => Some(lease.kill_at_us()),
-            Some(Due::Kill) => None,
+            Some(FenceAction::Stop) => Some(lease.kill_at_us()),
+            Some(FenceAction::Kill) => None,
         }
     }
 
     fn arm(&self) -> io::Result<()> {
         // Zero would disarm it; a moment that has passed fires at once.
         let at_us = self.next_us().map_or(0, |at_us| at_us.max(1));
-        let part = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+        let to_i64 = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let at = Timespec {
-            tv_sec: part(at_us / 1_000_000),
-            tv_nsec: part(at_us % 1_000_000 * 1_000),
+            tv_sec: to_i64(at_us / 1_000_000),
+            tv_nsec: to_i64(at_us % 1_000_000 * 1_000),
         };
         let once = Itimerspec {
             it_interval: Timespec::default(),
@@ -206,24 +208,24 @@ impl Watchdog {
     }
 
     /// Whether an attempt comes too late to be started.
-    pub(super) fn refuses(&self, attempt: &Path, now_us: u64) -> bool {
-        let is_over = |lease: Lease| now_us >= lease.stop_at_us();
-        self.lease().is_some_and(is_over) && records::is_fenced(attempt)
+    pub(super) fn rejects_start(&self, attempt: &Path, now_us: u64) -> bool {
+        let is_expired = |lease: Lease| now_us >= lease.stop_at_us();
+        self.lease().is_some_and(is_expired) && records::is_fenced(attempt)
     }
 
     /// Signals what is fenced and does not belong to a child of the launcher: containers, and processes
     /// that have left their group.
     pub(super) fn signal_others(&self, signal: Signal) {
         let Some(watch) = &self.watch else { return };
-        let fenced: Vec<Fenced> = fs::read_dir(&watch.attempts)
+        let fenced: Vec<FencedAttempt> = fs::read_dir(&watch.attempts)
             .into_iter()
             .flatten()
             .flatten()
             .map(|entry| entry.path())
             .filter(|attempt| records::is_fenced(attempt))
-            .map(|attempt| Fenced {
+            .map(|attempt| FencedAttempt {
                 spool: attempt.join("spool"),
-                container: Record::container_of(&attempt),
+                container: ContainerRecord::container_of(&attempt),
                 attempt,
             })
             .collect();
@@ -233,7 +235,7 @@ impl Watchdog {
         processes::signal(signal, |process| {
             let owner = fenced.iter().find(|fenced| fenced.owns(process, signal));
             owner.is_some_and(|owner| {
-                mark(&owner.attempt);
+                mark_fenced(&owner.attempt);
                 true
             })
         });
@@ -241,27 +243,27 @@ impl Watchdog {
 }
 
 /// Writes down that the watchdog ends it, so that nobody takes it for a failure of the run.
-pub(super) fn mark(attempt: &Path) {
+pub(super) fn mark_fenced(attempt: &Path) {
     // What is left of one that had ended by itself changes nothing about how.
     if read_exit(attempt).is_none() {
         // A full disk must not keep it alive; only the words of its end suffer.
-        let _ = replace(attempt, FENCED, b"");
+        let _ = replace(attempt, FENCED_MARKER, b"");
     }
 }
 
-struct Fenced {
+struct FencedAttempt {
     attempt: PathBuf,
     spool: PathBuf,
     container: Option<String>,
 }
 
-impl Fenced {
+impl FencedAttempt {
     fn owns(&self, process: &Path, signal: Signal) -> bool {
         match &self.container {
             Some(container) => {
                 // As the engine does: only the first process is asked, and passes it on.
-                processes::is_inside(process, container)
-                    && (signal == Signal::KILL || processes::is_first_of_its_namespace(process))
+                processes::is_in_container(process, container)
+                    && (signal == Signal::KILL || processes::is_namespace_init(process))
             }
             // Its group is asked by the launcher; here are those that have left it.
             None if signal != Signal::KILL => false,

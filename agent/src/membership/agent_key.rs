@@ -12,7 +12,7 @@ use std::path::Path;
 
 const FILE: &str = "agent.key";
 /// In hexadecimal digits.
-const LENGTH: usize = 64;
+const KEY_HEX_DIGITS: usize = 64;
 
 /// The key in this folder, made where there is none.
 ///
@@ -20,46 +20,46 @@ const LENGTH: usize = 64;
 ///
 /// The folder cannot be written, or the file holds something else: a new key would shut the node out.
 pub(crate) fn load(folder: &Path) -> io::Result<String> {
-    let key = read_or_draw(folder)?;
-    keep(folder, &key)?;
+    let key = read_or_generate(folder)?;
+    persist(folder, &key)?;
     Ok(key)
 }
 
 /// The key in this folder, or one that [`keep`] is to write there.
-pub(crate) fn read_or_draw(folder: &Path) -> io::Result<String> {
+pub(crate) fn read_or_generate(folder: &Path) -> io::Result<String> {
     let path = folder.join(FILE);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let mut random = [0; LENGTH / 2];
+            let mut random = [0; KEY_HEX_DIGITS / 2];
             getrandom::fill(&mut random).map_err(io::Error::other)?;
             return Ok(hex::encode(random));
         }
         Err(error) => return Err(error),
     };
     let text = text.trim();
-    if text.len() != LENGTH || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        let why = format!(
+    if text.len() != KEY_HEX_DIGITS || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        let reason = format!(
             "{} holds no key of an agent; remove it, and let the new one in with: platform nodes give-up NODE",
             path.display()
         );
-        return Err(io::Error::new(ErrorKind::InvalidData, why));
+        return Err(io::Error::new(ErrorKind::InvalidData, reason));
     }
     Ok(text.to_owned())
 }
 
 /// The key of an agent that has its coordinator in its own process: it follows from their common token, so that the node
 /// stays what it is when only the agent's folder is removed.
-pub(crate) fn of_token(token: &str) -> String {
+pub(crate) fn from_token(token: &str) -> String {
     hex::encode(Sha256::digest(format!("the agent of {token}")))
 }
 
 /// Writes down the key of a folder that has none.
-pub(crate) fn keep(folder: &Path, key: &str) -> io::Result<()> {
+pub(crate) fn persist(folder: &Path, key: &str) -> io::Result<()> {
     if folder.join(FILE).exists() {
         return Ok(());
     }
-    let _place = around("persist", FILE);
+    let _crash_point = around("persist", FILE);
     // On the disk before any coordinator hears of it: a power cut must not take it back.
     replace_private(folder, FILE, key.as_bytes())
 }
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_keeps_its_key_and_each_has_another() {
+    fn key_is_stable_and_unique_per_folder() {
         let [one, two] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let key = load(one.path()).unwrap();
         assert_eq!(load(one.path()).unwrap(), key);
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_key_is_said_and_not_replaced() {
+    fn corrupt_key_is_reported_not_replaced() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join(FILE), "").unwrap();
         let error = load(folder.path()).unwrap_err();

@@ -10,8 +10,8 @@ use agent_host::crash_points::around;
 use agent_host::disk::replace_private;
 use platform_proto::http::{RenewalAnswer, RenewalRequest};
 use platform_transport::{
-    Backoff, CallError, Connector, Identity, JoinToken, LIFETIME, Party, Request, SERVER_NAME,
-    TransportError, call, client_config, connector,
+    Backoff, CERTIFICATE_LIFETIME, CallError, Connector, Identity, JoinToken, Party, SERVER_NAME,
+    SigningRequest, TransportError, call, client_config, connector,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,9 +25,9 @@ use tokio_util::sync::CancellationToken;
 
 const FILE: &str = "member.json";
 /// So often it is looked whether the certificate is due: the clock of a node that slept has moved on.
-const LOOK_EVERY: Duration = Duration::from_secs(300);
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// A network that is still away after minutes is not asked for each second.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Of an agent no more is asked than that it speaks the protocol.
 const FEATURE_LEVEL: u32 = 1;
 
@@ -36,7 +36,7 @@ const FEATURE_LEVEL: u32 = 1;
 pub enum JoinError {
     /// The cluster said no, and why.
     #[error("{}", .0.message)]
-    Refused(Box<platform_proto::http::ErrorBody>),
+    Rejected(Box<platform_proto::http::ErrorBody>),
     /// Nobody answered, or with something else.
     #[error("{0}")]
     Failed(String),
@@ -53,7 +53,7 @@ pub enum JoinError {
 impl From<CallError> for JoinError {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::Refused(body) => Self::Refused(body),
+            CallError::Rejected(body) => Self::Rejected(body),
             other => Self::Failed(other.to_string()),
         }
     }
@@ -67,7 +67,7 @@ impl From<TransportError> for JoinError {
 
 /// What is kept, whole or not at all.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Card {
+struct MembershipRecord {
     authority: String,
     certificate: String,
     key: String,
@@ -80,7 +80,7 @@ struct Card {
 pub struct Membership {
     folder: PathBuf,
     identity: Arc<Identity>,
-    card: RwLock<Card>,
+    record: RwLock<MembershipRecord>,
 }
 
 /// Joins the cluster of which `address` is a coordinator.
@@ -93,19 +93,19 @@ pub async fn join(folder: &Path, address: &str, token: &JoinToken) -> Result<(),
         path: folder.to_owned(),
         error,
     };
-    let own_key = agent_key::read_or_draw(folder).map_err(storage)?;
+    let own_key = agent_key::read_or_generate(folder).map_err(storage)?;
     let joined = platform_transport::join(address, token, None, Some(&own_key), FEATURE_LEVEL);
-    let (key, answer) = joined.await?;
+    let (key, response) = joined.await?;
     // Whoever is not let in leaves nothing behind.
-    agent_key::keep(folder, &own_key).map_err(storage)?;
-    let card = Card {
-        authority: answer.authority,
-        certificate: answer.certificate,
+    agent_key::persist(folder, &own_key).map_err(storage)?;
+    let record = MembershipRecord {
+        authority: response.authority,
+        certificate: response.certificate,
         key,
         certified_us: clock::now().wall_us,
-        coordinators: answer.coordinators,
+        coordinators: response.coordinators,
     };
-    save(folder, &card)
+    save(folder, &record)
 }
 
 /// The membership that a folder holds, if any.
@@ -124,33 +124,34 @@ pub fn load(folder: &Path) -> Result<Option<Arc<Membership>>, JoinError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(storage(error)),
     };
-    let damaged = |why: &dyn std::fmt::Display| {
-        let why = format!(
-            "it holds no membership of a cluster ({why}): remove it, and join again with a new token; what runs here goes on"
+    let corrupt = |reason: &dyn std::fmt::Display| {
+        let reason = format!(
+            "it holds no membership of a cluster ({reason}): remove it, and join again with a new token; what runs here goes on"
         );
-        storage(io::Error::new(io::ErrorKind::InvalidData, why))
+        storage(io::Error::new(io::ErrorKind::InvalidData, reason))
     };
-    let card: Card = serde_json::from_slice(&text).map_err(|error| damaged(&error))?;
-    let identity = Identity::new(&card.authority, &card.certificate, &card.key);
-    let identity = identity.map_err(|error| damaged(&error))?;
+    let record: MembershipRecord =
+        serde_json::from_slice(&text).map_err(|error| corrupt(&error))?;
+    let identity = Identity::new(&record.authority, &record.certificate, &record.key);
+    let identity = identity.map_err(|error| corrupt(&error))?;
     Ok(Some(Arc::new(Membership {
         folder: folder.to_owned(),
         identity,
-        card: RwLock::new(card),
+        record: RwLock::new(record),
     })))
 }
 
-fn save(folder: &Path, card: &Card) -> Result<(), JoinError> {
-    let _place = around("persist", "membership");
+fn save(folder: &Path, record: &MembershipRecord) -> Result<(), JoinError> {
+    let _crash_point = around("persist", "membership");
     let folder = folder.join("member");
     let path = folder.join(FILE);
-    let write = || replace_private(&folder, FILE, &serde_json::to_vec_pretty(card)?);
+    let write = || replace_private(&folder, FILE, &serde_json::to_vec_pretty(record)?);
     write().map_err(|error| JoinError::Storage { path, error })
 }
 
 impl Membership {
-    fn card(&self) -> Card {
-        self.card
+    fn record(&self) -> MembershipRecord {
+        self.record
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -158,12 +159,12 @@ impl Membership {
 
     fn certificate_age(&self) -> Duration {
         let now_us = clock::now().wall_us;
-        Duration::from_micros(now_us.saturating_sub(self.card().certified_us))
+        Duration::from_micros(now_us.saturating_sub(self.record().certified_us))
     }
 
     /// Whether its certificate has ended, as after a day without power: the node has to join again.
-    pub fn is_over(&self) -> bool {
-        self.certificate_age() >= LIFETIME
+    pub fn is_expired(&self) -> bool {
+        self.certificate_age() >= CERTIFICATE_LIFETIME
     }
 
     /// The name by which it has joined: no coordinator listens to the node under another.
@@ -176,18 +177,18 @@ impl Membership {
 
     /// Where the coordinators answer, with commas between.
     pub fn urls(&self) -> String {
-        let coordinators = self.card().coordinators.into_values();
+        let coordinators = self.record().coordinators.into_values();
         let urls: Vec<String> = coordinators.map(|one| format!("https://{one}")).collect();
         urls.join(",")
     }
 
     /// Certificate of the cluster's authority, PEM.
-    pub(crate) fn authority(&self) -> String {
-        self.card().authority
+    pub(crate) fn ca_certificate(&self) -> String {
+        self.record().authority
     }
 
     /// The address to ask for, whichever coordinator answers.
-    pub(crate) fn any(&self) -> String {
+    pub(crate) fn base_url(&self) -> String {
         format!("https://{SERVER_NAME}")
     }
 
@@ -197,9 +198,9 @@ impl Membership {
     ///
     /// The authority is spoilt.
     pub(crate) fn connector(&self) -> Result<Connector, TransportError> {
-        let coordinators = self.card().coordinators.into_values();
+        let coordinators = self.record().coordinators.into_values();
         let addresses = coordinators.filter_map(|one| format!("https://{one}").parse().ok());
-        Ok(connector(client_config(&self.identity)?).to_any_of(addresses.collect()))
+        Ok(connector(client_config(&self.identity)?).with_addresses(addresses.collect()))
     }
 
     /// What this node proves itself with.
@@ -209,7 +210,7 @@ impl Membership {
 
     /// Whether the cluster is on this one machine, by the addresses at which it is known.
     pub(crate) fn is_on_one_machine(&self) -> bool {
-        let coordinators = self.card().coordinators.into_values();
+        let coordinators = self.record().coordinators.into_values();
         let mut hosts = coordinators.map(|one| match one.rsplit_once(':') {
             Some((host, _)) => host.trim_matches(['[', ']']).to_owned(),
             None => one,
@@ -225,10 +226,10 @@ impl Membership {
     /// # Errors
     ///
     /// None of them can be reached from here.
-    pub(crate) async fn own_address(&self) -> io::Result<IpAddr> {
+    pub(crate) async fn local_address(&self) -> io::Result<IpAddr> {
         let mut failure = io::Error::other("no coordinator is known");
-        let mut own = None;
-        for coordinator in self.card().coordinators.values() {
+        let mut local = None;
+        for coordinator in self.record().coordinators.values() {
             let found = async {
                 let address = tokio::net::lookup_host(coordinator).await?.next();
                 let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
@@ -243,41 +244,41 @@ impl Membership {
             };
             match found.await {
                 // A coordinator on this very machine says nothing of how others reach it.
-                Ok(address) if address.is_loopback() => own = Some(address),
+                Ok(address) if address.is_loopback() => local = Some(address),
                 Ok(address) => return Ok(address),
                 Err(error) => failure = error,
             }
         }
-        own.ok_or(failure)
+        local.ok_or(failure)
     }
 
     /// Whether others reach this node there: who knows a way within its own machine alone is reached by nobody else.
-    pub(crate) fn is_reached_at(&self, own: IpAddr) -> bool {
-        !own.is_loopback() || self.is_on_one_machine()
+    pub(crate) fn is_reachable_at(&self, local: IpAddr) -> bool {
+        !local.is_loopback() || self.is_on_one_machine()
     }
 
     /// Asks on for an address at which others reach this node, less and less often, and says each time that there is
     /// one.
-    pub(crate) async fn look_for_address(&self, pause: Duration, found: impl Fn()) {
-        let backoff = Backoff::new(pause, LONGEST_PAUSE);
+    pub(crate) async fn poll_for_address(&self, initial_delay: Duration, on_found: impl Fn()) {
+        let backoff = Backoff::new(initial_delay, MAX_RETRY_DELAY);
         for retries in 0.. {
             tokio::time::sleep(backoff.delay(retries)).await;
-            let own = self.own_address().await;
-            if own.is_ok_and(|own| self.is_reached_at(own)) {
-                found();
+            let local = self.local_address().await;
+            if local.is_ok_and(|local| self.is_reachable_at(local)) {
+                on_found();
             }
         }
     }
 
     /// Renews the certificate when half of its life is over, until `shutdown`.
-    pub(crate) async fn keep(&self, shutdown: CancellationToken) {
-        let mut looks = tokio::time::interval(LOOK_EVERY);
+    pub(crate) async fn renew_periodically(&self, shutdown: CancellationToken) {
+        let mut ticks = tokio::time::interval(RENEWAL_CHECK_INTERVAL);
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                _ = looks.tick() => {}
+                _ = ticks.tick() => {}
             }
-            if self.certificate_age() < LIFETIME / 2 {
+            if self.certificate_age() < CERTIFICATE_LIFETIME / 2 {
                 continue;
             }
             if let Err(error) = self.renew().await {
@@ -287,13 +288,13 @@ impl Membership {
     }
 
     async fn renew(&self) -> Result<(), JoinError> {
-        let request = Request::new()?;
+        let request = SigningRequest::new()?;
         let body = RenewalRequest {
             certificate_request: request.request_pem,
         };
         let path = "/v1/certificates";
-        let place = around("ask for", "a certificate");
-        let answer: RenewalAnswer = call(
+        let crash_point = around("ask for", "a certificate");
+        let response: RenewalAnswer = call(
             self.connector()?,
             SERVER_NAME,
             http::Method::POST,
@@ -301,17 +302,17 @@ impl Membership {
             &body,
         )
         .await?;
-        drop(place);
-        let card = Card {
-            authority: self.card().authority,
-            certificate: answer.certificate,
+        drop(crash_point);
+        let record = MembershipRecord {
+            authority: self.record().authority,
+            certificate: response.certificate,
             key: request.key_pem,
             certified_us: clock::now().wall_us,
-            coordinators: answer.coordinators,
+            coordinators: response.coordinators,
         };
-        save(&self.folder, &card)?;
-        self.identity.renew(&card.certificate, &card.key)?;
-        *self.card.write().unwrap_or_else(PoisonError::into_inner) = card;
+        save(&self.folder, &record)?;
+        self.identity.renew(&record.certificate, &record.key)?;
+        *self.record.write().unwrap_or_else(PoisonError::into_inner) = record;
         Ok(())
     }
 }
@@ -319,65 +320,67 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use platform_transport::{Authority, Subject};
+    use platform_transport::{CertificateAuthority, Subject};
     use std::time::SystemTime;
 
-    fn member(coordinators: &[&str]) -> Membership {
-        let authority = Authority::new(SystemTime::now()).unwrap();
-        let request = Request::new().unwrap();
+    fn membership(coordinators: &[&str]) -> Membership {
+        let authority = CertificateAuthority::new(SystemTime::now()).unwrap();
+        let request = SigningRequest::new().unwrap();
         let subject = Subject {
             party: Party::Agent("node-7".to_owned()),
             credential: "c1".to_owned(),
         };
-        let certified = authority.certify(&request.request_pem, &subject, &[], SystemTime::now());
-        let card = Card {
+        let certified = authority.issue(&request.request_pem, &subject, &[], SystemTime::now());
+        let record = MembershipRecord {
             authority: authority.certificate_pem().to_owned(),
             certificate: certified.unwrap(),
             key: request.key_pem,
             certified_us: 0,
-            coordinators: known(coordinators),
+            coordinators: address_map(coordinators),
         };
         Membership {
             folder: PathBuf::new(),
-            identity: Identity::new(&card.authority, &card.certificate, &card.key).unwrap(),
-            card: RwLock::new(card),
+            identity: Identity::new(&record.authority, &record.certificate, &record.key).unwrap(),
+            record: RwLock::new(record),
         }
     }
 
-    fn known(coordinators: &[&str]) -> BTreeMap<u64, String> {
+    fn address_map(coordinators: &[&str]) -> BTreeMap<u64, String> {
         let addresses = coordinators.iter().map(|address| (*address).to_owned());
         (1..).zip(addresses).collect()
     }
 
     #[tokio::test]
-    async fn a_node_that_was_there_before_its_network_learns_where_it_is_reached() {
-        let member = member(&[]);
-        assert!(member.own_address().await.is_err());
-        let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
+    async fn finds_address_when_network_comes_up_late() {
+        let membership = membership(&[]);
+        assert!(membership.local_address().await.is_err());
+        let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
         let found = || {
-            let _ = tell.send(());
+            let _ = sender.send(());
         };
-        let looking = member.look_for_address(Duration::from_millis(1), found);
-        tokio::pin!(looking);
-        assert!(futures::poll!(&mut looking).is_pending());
-        member.card.write().unwrap().coordinators = known(&["127.0.0.1:7477"]);
+        let polling = membership.poll_for_address(Duration::from_millis(1), found);
+        tokio::pin!(polling);
+        assert!(futures::poll!(&mut polling).is_pending());
+        membership.record.write().unwrap().coordinators = address_map(&["127.0.0.1:7477"]);
         tokio::select! {
-            () = &mut looking => unreachable!("it goes on until it is dropped"),
-            found = told.recv() => assert!(found.is_some()),
+            () = &mut polling => unreachable!("it goes on until it is dropped"),
+            found = receiver.recv() => assert!(found.is_some()),
         }
     }
 
     #[test]
-    fn a_node_is_called_as_its_certificate_says() {
-        assert_eq!(member(&[]).node().as_deref(), Some("node-7"));
+    fn node_name_comes_from_certificate() {
+        assert_eq!(membership(&[]).node().as_deref(), Some("node-7"));
     }
 
     #[test]
-    fn a_way_within_the_machine_is_one_for_others_only_where_all_are_on_it() {
-        let (within, network) = ([127, 0, 0, 1].into(), [10, 0, 0, 7].into());
-        let alone = member(&["localhost:7477", "127.0.0.1:7478"]);
-        assert!(alone.is_reached_at(within) && alone.is_reached_at(network));
-        let others = member(&["localhost:7477", "two:7477"]);
-        assert!(!others.is_reached_at(within) && others.is_reached_at(network));
+    fn loopback_is_reachable_only_in_single_machine_cluster() {
+        let (loopback, network) = ([127, 0, 0, 1].into(), [10, 0, 0, 7].into());
+        let single_machine = membership(&["localhost:7477", "127.0.0.1:7478"]);
+        assert!(
+            single_machine.is_reachable_at(loopback) && single_machine.is_reachable_at(network)
+        );
+        let multi_machine = membership(&["localhost:7477", "two:7477"]);
+        assert!(!multi_machine.is_reachable_at(loopback) && multi_machine.is_reachable_at(network));
     }
 }

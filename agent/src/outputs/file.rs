@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 /// Paths that a report lists for each status.
-const MAX_NAMED: usize = 20;
+const MAX_PATHS_PER_STATUS: usize = 20;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Output {
@@ -38,7 +38,7 @@ impl Output {
     }
 
     /// Whether it stays on the node.
-    pub(super) fn is_held(&self) -> bool {
+    pub(super) fn is_retained(&self) -> bool {
         matches!(
             self.status,
             OutputStatus::OverLimit | OutputStatus::Secret | OutputStatus::Failed
@@ -50,10 +50,11 @@ impl Output {
 pub(super) fn artifact_name(path: &Path) -> String {
     let mut name = String::new();
     for chunk in path.as_os_str().as_encoded_bytes().utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match letter.is_control() || letter == '\\' || letter == ':' && name.len() == 1 {
-                true => name += &format!("%{:02X}", u32::from(letter)),
-                false => name.push(letter),
+        for character in chunk.valid().chars() {
+            match character.is_control() || character == '\\' || character == ':' && name.len() == 1
+            {
+                true => name += &format!("%{:02X}", u32::from(character)),
+                false => name.push(character),
             }
         }
         name.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
@@ -73,7 +74,7 @@ pub(super) fn groups(files: &[Output]) -> Vec<OutputGroup> {
             .fold(0, u64::saturating_add),
         largest: files
             .iter()
-            .take(MAX_NAMED)
+            .take(MAX_PATHS_PER_STATUS)
             .map(|file| file.name())
             .collect(),
     };

@@ -6,15 +6,15 @@ mod retained;
 mod select;
 mod upload;
 
-pub(crate) use retained::HeldOutputs;
+pub(crate) use retained::RetainedOutputs;
 pub(crate) use select::record_baseline;
 
-use crate::session::transfer::{Transfer, TransferError};
+use crate::session::transfer::{TransferClient, TransferError};
 use agent_host::tree::blocking;
 use agent_runtime::attempt::{Attempt, secrets, state, uploads};
 use file::Output;
 use platform_spec::outputs::OutputReport;
-use retained::{expiry_us, hold};
+use retained::{expiry_us, retain};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -33,12 +33,12 @@ pub(crate) struct Outputs {
 /// Finds the outputs, or loads what an earlier agent found.
 pub(crate) async fn collect(
     attempt: &Arc<Attempt>,
-    secrets: Option<secrets::Values>,
+    secrets: Option<secrets::SecretValues>,
 ) -> io::Result<Outputs> {
     let attempt = Arc::clone(attempt);
     blocking(move || {
-        if let Some(found) = state::load(&attempt, STATE) {
-            return Ok(found);
+        if let Some(saved) = state::load(&attempt, STATE) {
+            return Ok(saved);
         }
         let outputs = Outputs {
             files: select::outputs(&attempt, secrets.as_ref())?,
@@ -57,7 +57,7 @@ impl Outputs {
     pub(crate) async fn store(
         &mut self,
         attempt: &Arc<Attempt>,
-        transfer: &Transfer,
+        transfer: &TransferClient,
     ) -> Result<(), TransferError> {
         if self.files.is_empty() {
             return Ok(());
@@ -93,7 +93,7 @@ impl Outputs {
                     .cloned()
                     .unwrap_or_default(),
                 groups: file::groups(&self.files),
-                held_until_us: self.files.iter().any(Output::is_held).then(expiry_us),
+                held_until_us: self.files.iter().any(Output::is_retained).then(expiry_us),
                 error: None,
             });
             state::save_or_warn(attempt, STATE, self);
@@ -104,7 +104,7 @@ impl Outputs {
         if report.held_until_us.is_some() {
             let (attempt, files, report) =
                 (Arc::clone(attempt), self.files.clone(), report.clone());
-            blocking(move || hold(&attempt, files, report)).await?;
+            blocking(move || retain(&attempt, files, report)).await?;
         }
         uploader.report(report).await
     }

@@ -16,9 +16,9 @@ const AGENT_FILES: &str = "assignment.json constraints.txt container-end contain
 
 /// Moves what the script wrote next to its working directory into it, and returns what cannot be moved. Safe to repeat.
 pub(super) fn move_into(work: &Dir, attempt: &Attempt) -> io::Result<Vec<PathBuf>> {
-    let mut left = Vec::new();
+    let mut unmoved = Vec::new();
     let Some(parent) = beneath::root(&attempt.folder)? else {
-        return Ok(left);
+        return Ok(unmoved);
     };
     for entry in parent.entries()? {
         let name = entry?.file_name();
@@ -34,8 +34,8 @@ pub(super) fn move_into(work: &Dir, attempt: &Attempt) -> io::Result<Vec<PathBuf
                 .and_then(|()| parent.rename(&name, work, target))
                 .is_err()
         {
-            left.push(Path::new("..").join(name));
+            unmoved.push(Path::new("..").join(name));
         }
     }
-    Ok(left)
+    Ok(unmoved)
 }

@@ -3,7 +3,7 @@
 
 use super::file::{self, Output};
 use super::upload::Uploader;
-use crate::session::transfer::{Transfer, TransferError};
+use crate::session::transfer::{TransferClient, TransferError};
 use agent_core::Key;
 use agent_host::disk::replace;
 use agent_host::tree::{self, blocking};
@@ -36,21 +36,25 @@ pub(super) fn expiry_us() -> u64 {
 }
 
 /// Takes the working directory out of the attempt's folder, and deletes all in it but the held files. Safe to repeat.
-pub(super) fn hold(attempt: &Attempt, files: Vec<Output>, report: OutputReport) -> io::Result<()> {
+pub(super) fn retain(
+    attempt: &Attempt,
+    files: Vec<Output>,
+    report: OutputReport,
+) -> io::Result<()> {
     let Some(work) = attempt.open_work()? else {
         return Ok(());
     };
     // First, because it frees space on a disk that the run may have filled.
-    let held: BTreeSet<&Path> = files
+    let retained: BTreeSet<&Path> = files
         .iter()
-        .filter(|file| file.is_held())
+        .filter(|file| file.is_retained())
         .map(|file| Path::new(&file.path))
         .collect();
-    tree::walk(&work, Path::new(""), |path, about| {
-        if !about.is_dir() && !held.contains(path) {
+    tree::walk(&work, Path::new(""), |path, metadata| {
+        if !metadata.is_dir() && !retained.contains(path) {
             let _ = work.remove_file(path);
         }
-        about.is_dir() && !held.contains(path)
+        metadata.is_dir() && !retained.contains(path)
     });
     let folder = attempt
         .agent_folder()
@@ -69,15 +73,15 @@ pub(super) fn hold(attempt: &Attempt, files: Vec<Output>, report: OutputReport) 
 
 /// Uploads held outputs on request, and deletes those that have expired.
 #[derive(Debug)]
-pub(crate) struct HeldOutputs {
+pub(crate) struct RetainedOutputs {
     folder: PathBuf,
-    transfer: Transfer,
+    transfer: TransferClient,
     uploads: BTreeMap<Key, AbortOnDropHandle<()>>,
     _sweeper: AbortOnDropHandle<()>,
 }
 
-impl HeldOutputs {
-    pub(crate) fn start(agent: &Path, transfer: Transfer) -> Self {
+impl RetainedOutputs {
+    pub(crate) fn start(agent: &Path, transfer: TransferClient) -> Self {
         let folder = agent.join(FOLDER);
         let swept = folder.clone();
         let sweeper = tokio::spawn(async move {
@@ -149,7 +153,7 @@ async fn upload(folder: PathBuf, uploader: &Uploader<'_>) -> Result<(), Transfer
     report.groups = file::groups(&files);
     report
         .held_until_us
-        .take_if(|_| !files.iter().any(Output::is_held));
+        .take_if(|_| !files.iter().any(Output::is_retained));
     uploader.report(&report).await?;
     if report.held_until_us.is_none() {
         blocking(move || beneath::remove_folder(&folder)).await?;
@@ -159,8 +163,8 @@ async fn upload(folder: PathBuf, uploader: &Uploader<'_>) -> Result<(), Transfer
 
 fn sweep(folder: &Path, now: SystemTime) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        let held_at = entry.metadata().and_then(|about| about.modified());
-        if held_at.is_ok_and(|at| at + RETENTION < now)
+        let retained_at = entry.metadata().and_then(|metadata| metadata.modified());
+        if retained_at.is_ok_and(|at| at + RETENTION < now)
             && let Err(error) = beneath::remove_folder(&entry.path())
         {
             tracing::warn!(folder = %entry.path().display(), %error, "cannot delete expired outputs");
@@ -173,16 +177,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn held_outputs_are_deleted_after_three_days() {
+    fn retained_outputs_expire_after_three_days() {
         let folder = tempfile::tempdir().unwrap();
-        let held = folder.path().join("run-1-1-0/work");
-        fs::create_dir_all(&held).unwrap();
+        let retained = folder.path().join("run-1-1-0/work");
+        fs::create_dir_all(&retained).unwrap();
         for (hours, exists) in [(71, true), (73, false)] {
             sweep(
                 folder.path(),
                 SystemTime::now() + Duration::from_secs(hours * 3600),
             );
-            assert_eq!(held.exists(), exists);
+            assert_eq!(retained.exists(), exists);
         }
     }
 }

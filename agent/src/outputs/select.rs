@@ -50,14 +50,14 @@ pub(crate) fn record_baseline(attempt: &Attempt, restored: &[CheckpointFile]) ->
         return Ok(());
     };
     let mut baseline = Baseline::new();
-    tree::walk(&work, Path::new(""), |path, about| {
-        baseline.insert(artifact_name(path), Stamp::of(about));
-        about.is_dir()
+    tree::walk(&work, Path::new(""), |path, metadata| {
+        baseline.insert(artifact_name(path), Stamp::of(metadata));
+        metadata.is_dir()
     });
-    let are_own = attempt.assignment.workload.launch.resume_from.is_none();
+    let is_same_run = attempt.assignment.workload.launch.resume_from.is_none();
     for file in restored
         .iter()
-        .filter(|_| are_own && attempt.key().member == 0)
+        .filter(|_| is_same_run && attempt.key().member == 0)
     {
         baseline.remove(&file.path);
     }
@@ -67,11 +67,11 @@ pub(crate) fn record_baseline(attempt: &Attempt, restored: &[CheckpointFile]) ->
 /// The outputs, before the limit is applied. Without `secrets` no file can be cleared for upload.
 pub(super) fn outputs(
     attempt: &Attempt,
-    secrets: Option<&secrets::Values>,
+    secrets: Option<&secrets::SecretValues>,
 ) -> io::Result<Vec<Output>> {
     let workload = &attempt.assignment.workload;
-    let began_empty = workload.source_sha256.is_empty() && workload.files_sha256.is_empty();
-    let was_prepared = began_empty || state::exists(attempt, BASELINE);
+    let started_empty = workload.source_sha256.is_empty() && workload.files_sha256.is_empty();
+    let was_prepared = started_empty || state::exists(attempt, BASELINE);
     let Some(work) = attempt
         .open_work()?
         .filter(|_| attempt.saves_work() && was_prepared)
@@ -85,21 +85,21 @@ pub(super) fn outputs(
         .iter()
         .map(|path| Path::new(if path == "." { "" } else { path }))
         .collect();
-    let mut rules = Rules::default();
+    let mut rules = IgnoreRules::default();
     rules.read(&work, Path::new(""));
-    let left = super::parent::move_into(&work, attempt)?.into_iter();
-    let mut found: Vec<Output> = left
+    let unmoved = super::parent::move_into(&work, attempt)?.into_iter();
+    let mut found: Vec<Output> = unmoved
         .map(|path| Output::new(path, Status::Ignored))
         .collect();
-    let unreadable = tree::walk(&work, Path::new(""), |path, about| {
-        let (name, stamp) = (artifact_name(path), Stamp::of(about));
+    let unreadable = tree::walk(&work, Path::new(""), |path, metadata| {
+        let (name, stamp) = (artifact_name(path), Stamp::of(metadata));
         let is_unchanged = baseline.get(&name) == Some(&stamp);
         let is_kept = keep.iter().any(|kept| path.starts_with(kept));
-        let leads_to_kept = keep.iter().any(|kept| kept.starts_with(path));
-        let is_ignored = !leads_to_kept
-            && (is_ignored_by_default(&work, path, about.is_dir())
-                || !is_kept && rules.ignore(path, about.is_dir()));
-        if about.is_dir() {
+        let is_ancestor_of_kept = keep.iter().any(|kept| kept.starts_with(path));
+        let is_ignored = !is_ancestor_of_kept
+            && (is_ignored_by_default(&work, path, metadata.is_dir())
+                || !is_kept && rules.ignore(path, metadata.is_dir()));
+        if metadata.is_dir() {
             // Python writes it, not the script.
             let is_bytecode = path.ends_with("__pycache__");
             if is_ignored && !is_unchanged && !is_bytecode {
@@ -109,10 +109,10 @@ pub(super) fn outputs(
             return !is_ignored && !is_bytecode;
         }
         let status = match secrets {
-            _ if is_unchanged && !leads_to_kept => return false,
+            _ if is_unchanged && !is_ancestor_of_kept => return false,
             _ if is_ignored => Status::Ignored,
             _ if workload.launch.no_keep && !is_kept => Status::Discarded,
-            _ if !about.is_file() => Status::NotAFile,
+            _ if !metadata.is_file() => Status::NotAFile,
             _ if name.len() > MAX_PATH_BYTES => Status::Failed,
             None => Status::Secret,
             Some(secrets) if secrets.0.is_empty() => Status::Stored,
@@ -152,9 +152,9 @@ fn is_ignored_by_default(work: &Dir, path: &Path, is_folder: bool) -> bool {
 
 /// The `.platformignore` files, by folder. `.gitignore` does not count: it usually names the very weights to keep.
 #[derive(Default)]
-struct Rules(BTreeMap<PathBuf, Gitignore>);
+struct IgnoreRules(BTreeMap<PathBuf, Gitignore>);
 
-impl Rules {
+impl IgnoreRules {
     /// A rule that cannot be read excludes nothing, so no output is lost by it.
     fn read(&mut self, work: &Dir, folder: &Path) -> Option<()> {
         let mut bytes = Vec::new();
@@ -163,7 +163,7 @@ impl Rules {
             .take(1 << 20)
             .read_to_end(&mut bytes)
             .ok()?;
-        let text = agent_host::text::decode_but_comments(&bytes, |line| {
+        let text = agent_host::text::decode_ignoring_comments(&bytes, |line| {
             line.starts_with(b"#").then_some(0)
         })
         .ok()?;
@@ -188,7 +188,7 @@ impl Rules {
     }
 }
 
-fn contains_secret(mut file: impl Read, secrets: &secrets::Values) -> io::Result<bool> {
+fn contains_secret(mut file: impl Read, secrets: &secrets::SecretValues) -> io::Result<bool> {
     let overlap = secrets.0.iter().map(Vec::len).max().unwrap_or(0);
     let mut window = Vec::new();
     while (&mut file).take(1 << 20).read_to_end(&mut window)? > 0 {
@@ -269,8 +269,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_found_across_the_boundary_of_two_reads() {
-        let secrets = secrets::Values(vec![b"hf_0123456789".to_vec(), b"ab".to_vec()]);
+    fn detects_secret_spanning_two_reads() {
+        let secrets = secrets::SecretValues(vec![b"hf_0123456789".to_vec(), b"ab".to_vec()]);
         let mut content = vec![0; (1 << 20) - 5];
         content.extend(b"hf_0123456789");
         assert!(contains_secret(&content[..], &secrets).unwrap());

@@ -1,7 +1,7 @@
 //! Sends outputs and their report to the coordinator.
 
 use super::file::Output;
-use crate::session::transfer::{Transfer, TransferError};
+use crate::session::transfer::{TransferClient, TransferError};
 use agent_core::Key;
 use agent_host::beneath;
 use agent_host::tree::{self, blocking};
@@ -17,7 +17,7 @@ const PARALLEL_UPLOADS: usize = 8;
 const FILES_PER_RECORD: usize = 1000;
 
 pub(super) struct Uploader<'a> {
-    pub(super) transfer: &'a Transfer,
+    pub(super) transfer: &'a TransferClient,
     pub(super) key: Key,
     pub(super) epoch: u64,
 }
@@ -80,8 +80,8 @@ impl Uploader<'_> {
             }
             Err(
                 error @ (TransferError::Disk(_)
-                | TransferError::Refused(_)
-                | TransferError::Changed(_)),
+                | TransferError::Rejected(_)
+                | TransferError::HashMismatch(_)),
             ) => {
                 tracing::warn!(run = %self.key, path = file.name(), %error, "cannot store an output");
                 file.status = OutputStatus::Failed;

@@ -5,9 +5,9 @@
 //! agent's user's home they see programs alone, unless it is their own, as with `platform up` on a laptop: then it is the
 //! run's home, or where only Landlock keeps the platform's files closed, links in the run's home lead to all that is in it.
 
-use super::environments::{Held, bytecode};
+use super::environments::{InstallSandbox, bytecode};
 use crate::config::AgentConfig;
-use crate::sandbox::{Access, FileRules, Means};
+use crate::sandbox::{Access, FileRules, SandboxSupport};
 use agent_runtime::api::{self, Coordinators as _};
 use agent_runtime::attempt::{Attempt, LaunchFailure, secrets};
 use std::collections::BTreeMap;
@@ -21,15 +21,15 @@ use std::{fs, io};
 /// Beneath the agent's folder: a home for each user, by tenant.
 const HOMES: &str = "homes";
 /// Certificates of the authorities that MLflow's clients believe, beside `client.json`.
-const AUTHORITY: &str = "authority.pem";
+const CA_FILE: &str = "authority.pem";
 /// What the settings of MLflow's clients begin with.
-const MLFLOW: &str = "MLFLOW_TRACKING_";
+const MLFLOW_PREFIX: &str = "MLFLOW_TRACKING_";
 /// `PLATFORM_HOME` of whoever has not chosen another, in their home.
-const USUAL_PLATFORM: &str = ".engineersofai-platform";
+const DEFAULT_PLATFORM_HOME: &str = ".engineersofai-platform";
 /// The tenant of whoever runs `platform up`.
-const OWNERS_TENANT: &str = "default";
+const OWNER_TENANT: &str = "default";
 /// A folder of programs belongs to what is around it where that has one of these.
-const BESIDE_PROGRAMS: [&str; 2] = ["lib", "libexec"];
+const INSTALL_PREFIX_MARKERS: [&str; 2] = ["lib", "libexec"];
 
 /// The account of the machine in which runs live.
 #[derive(Debug)]
@@ -38,38 +38,40 @@ pub struct Account {
     /// Of the agent's user, where closing it closes nobody else's files.
     home: Option<PathBuf>,
     /// By what runs are kept to their rules; absent: the node's settings have none.
-    means: Option<Means>,
+    sandbox_support: Option<SandboxSupport>,
     /// What in that home others need to run programs.
     programs: Vec<PathBuf>,
     /// Its user's own runs have that very home. Under Landlock alone they could make nothing new directly in it.
     shares_home: bool,
     /// Programs can make no files in the machine's folder for temporary ones: see [`crate::sandbox`].
-    lacks_temporary: bool,
+    needs_private_tmp: bool,
 }
 
 impl Account {
     /// Of this process, for an agent with these settings, whose folder is absolute and free of links.
-    pub fn of(config: Arc<AgentConfig>) -> Self {
+    pub fn new(config: Arc<AgentConfig>) -> Self {
         let home = std::env::home_dir().and_then(|home| home.canonicalize().ok());
         let home = home.filter(|home| is_private(home));
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let programs = home.as_deref().map(|home| programs(home, &path));
-        let means = config.confined.then(Means::here);
-        if let Some(lacks) = means.and_then(Means::lacks) {
+        let programs = home.as_deref().map(|home| program_folders(home, &path));
+        let sandbox_support = config.confined.then(SandboxSupport::detect);
+        if let Some(limitation) = sandbox_support.and_then(SandboxSupport::limitation) {
             tracing::warn!(
-                "runs without an image {lacks}: `platform agent doctor` says what to do"
+                "runs without an image {limitation}: `platform agent doctor` says what to do"
             );
         }
-        if means.is_some() {
+        if sandbox_support.is_some() {
             load_unified_memory();
         }
         let is_temporary = config.data_folder.starts_with(std::env::temp_dir());
         Self {
-            shares_home: means.is_none_or(|means| means.mounts || !means.landlock),
-            lacks_temporary: is_temporary && means.is_some_and(|means| !means.mounts),
+            shares_home: sandbox_support
+                .is_none_or(|sandbox_support| sandbox_support.mounts || !sandbox_support.landlock),
+            needs_private_tmp: is_temporary
+                && sandbox_support.is_some_and(|sandbox_support| !sandbox_support.mounts),
             programs: programs.unwrap_or_default(),
             home,
-            means,
+            sandbox_support,
             config,
         }
     }
@@ -85,14 +87,14 @@ impl Account {
     }
 
     /// Whether the machine's user and the run's are one person.
-    fn is_owners(&self, attempt: &Attempt) -> bool {
+    fn is_owner_run(&self, attempt: &Attempt) -> bool {
         let workload = &attempt.assignment.workload;
-        workload.tenant == OWNERS_TENANT && self.config.owner.as_ref() == Some(&workload.user)
+        workload.tenant == OWNER_TENANT && self.config.owner.as_ref() == Some(&workload.user)
     }
 
     fn home_of(&self, attempt: &Attempt) -> PathBuf {
         if self.shares_home
-            && self.is_owners(attempt)
+            && self.is_owner_run(attempt)
             && let Some(own) = &self.home
         {
             return own.clone();
@@ -100,39 +102,39 @@ impl Account {
         let workload = &attempt.assignment.workload;
         let homes = self.config.data_folder.join(HOMES);
         homes
-            .join(name(&workload.tenant))
-            .join(name(&workload.user))
+            .join(safe_name(&workload.tenant))
+            .join(safe_name(&workload.user))
     }
 
     /// Makes the home and writes down how the platform is asked. Safe to repeat.
-    pub(super) fn lay_out(&self, attempt: &Attempt) -> Result<(), LaunchFailure> {
+    pub(super) fn prepare(&self, attempt: &Attempt) -> Result<(), LaunchFailure> {
         let failed = |error| LaunchFailure::node(format!("its home cannot be made: {error}"));
         let home = self.home_of(attempt);
         fs::create_dir_all(&home).map_err(failed)?;
-        if self.is_owners(attempt)
+        if self.is_owner_run(attempt)
             && let Some(own) = &self.home
             && *own != home
-            && let Err(error) = self.link(own, &home)
+            && let Err(error) = self.link_home(own, &home)
         {
             tracing::warn!(%error, "a run does not find all that is in its user's home");
         }
-        if self.lacks_temporary {
+        if self.needs_private_tmp {
             fs::create_dir_all(attempt.temporary()).map_err(failed)?;
         }
-        self.introduce(attempt).map_err(failed)
+        self.write_credentials(attempt).map_err(failed)
     }
 
     /// Has `home` lead to what is in `own`, except to the platform's files.
-    fn link(&self, own: &Path, home: &Path) -> io::Result<()> {
+    fn link_home(&self, own: &Path, home: &Path) -> io::Result<()> {
         for entry in fs::read_dir(home)? {
             let path = entry?.path();
-            let leads_to = fs::read_link(&path);
-            if leads_to.is_ok_and(|to| to.starts_with(own) && to.symlink_metadata().is_err()) {
+            let target = fs::read_link(&path);
+            if target.is_ok_and(|to| to.starts_with(own) && to.symlink_metadata().is_err()) {
                 fs::remove_file(path)?;
             }
         }
         let closed: Vec<PathBuf> = self
-            .closed()
+            .private_folders()
             .filter_map(|one| one.canonicalize().ok())
             .collect();
         for entry in fs::read_dir(own)? {
@@ -149,13 +151,13 @@ impl Account {
     }
 
     /// Writes the run's token, and for MLflow's clients whom to believe.
-    fn introduce(&self, attempt: &Attempt) -> io::Result<()> {
+    fn write_credentials(&self, attempt: &Attempt) -> io::Result<()> {
         let token = &attempt.assignment.workload.token;
-        api::introduce(&*self.config, &attempt.folder, token, None)?;
-        match self.config.authority().filter(|_| !token.is_empty()) {
-            Some(authority) => {
-                let path = attempt.folder.join(api::HOME).join(AUTHORITY);
-                fs::write(path, with_authorities_of_machine(&authority))
+        api::write_client_config(&*self.config, &attempt.folder, token, None)?;
+        match self.config.ca_certificate().filter(|_| !token.is_empty()) {
+            Some(ca) => {
+                let path = attempt.folder.join(api::HOME).join(CA_FILE);
+                fs::write(path, with_system_cas(&ca))
             }
             None => Ok(()),
         }
@@ -163,36 +165,36 @@ impl Account {
 
     /// By which MLflow's clients ask the platform. A run that names a server of its own gets none of them, or that server
     /// would be sent the token.
-    fn of_mlflow(&self, attempt: &Attempt) -> BTreeMap<String, String> {
+    fn mlflow_variables(&self, attempt: &Attempt) -> BTreeMap<String, String> {
         let workload = &attempt.assignment.workload;
         let mut own = workload.environment.keys();
-        if workload.token.is_empty() || own.any(|name| name.starts_with(MLFLOW)) {
+        if workload.token.is_empty() || own.any(|name| name.starts_with(MLFLOW_PREFIX)) {
             return BTreeMap::new();
         }
-        let (urls, authority) = (self.config.urls(), self.config.authority());
-        let authority = authority.map(|_| {
+        let (urls, ca) = (self.config.urls(), self.config.ca_certificate());
+        let ca = ca.map(|_| {
             attempt
                 .folder
                 .join(api::HOME)
-                .join(AUTHORITY)
+                .join(CA_FILE)
                 .display()
                 .to_string()
         });
         // They know one address. Whichever coordinator has it asks the leader.
         let url = urls.split(',').next().unwrap_or_default().to_owned();
         let mut variables = BTreeMap::from([
-            (format!("{MLFLOW}URI"), url),
-            (format!("{MLFLOW}TOKEN"), workload.token.clone()),
+            (format!("{MLFLOW_PREFIX}URI"), url),
+            (format!("{MLFLOW_PREFIX}TOKEN"), workload.token.clone()),
         ]);
-        if let Some(authority) = authority {
-            variables.insert(format!("{MLFLOW}SERVER_CERT_PATH"), authority);
+        if let Some(ca) = ca {
+            variables.insert(format!("{MLFLOW_PREFIX}SERVER_CERT_PATH"), ca);
         }
         variables
     }
 
     /// The variables that say so. A run may set others.
     pub(super) fn variables(&self, attempt: &Attempt) -> BTreeMap<String, String> {
-        let mut variables = self.of_mlflow(attempt);
+        let mut variables = self.mlflow_variables(attempt);
         let mut set = |name: &str, path: PathBuf| {
             variables.insert(name.to_owned(), path.display().to_string());
         };
@@ -203,13 +205,13 @@ impl Account {
         if let Some(pyenv) = pyenv.filter(|pyenv| pyenv.is_dir()) {
             set("PYENV_ROOT", pyenv);
         }
-        if self.lacks_temporary {
+        if self.needs_private_tmp {
             set("TMPDIR", attempt.temporary());
         }
         // Packages of `pip install --user` are a part of the node's Python.
         let packages = self.home.as_ref().map(|home| home.join(".local"));
         if let Some(packages) = packages.filter(|packages| packages.join("lib").is_dir())
-            && !self.is_owners(attempt)
+            && !self.is_owner_run(attempt)
         {
             set("PYTHONUSERBASE", packages);
         }
@@ -217,49 +219,58 @@ impl Account {
     }
 
     /// Where tokens lie, and what is other people's.
-    fn closed(&self) -> impl Iterator<Item = PathBuf> {
-        let usual = self.home.as_ref().map(|home| home.join(USUAL_PLATFORM));
+    fn private_folders(&self) -> impl Iterator<Item = PathBuf> {
+        let default_home = self
+            .home
+            .as_ref()
+            .map(|home| home.join(DEFAULT_PLATFORM_HOME));
         let private = self.config.binds.private.iter().cloned();
-        private.chain(usual)
+        private.chain(default_home)
     }
 
     /// To what those are held who install packages for a run; absent: they may do what the agent may, as for runs of the
     /// machine's own user. `variables` are what the run has of the agent's.
-    pub(super) fn installer(
+    pub(super) fn install_sandbox(
         &self,
         attempt: &Attempt,
         variables: &BTreeMap<String, String>,
-    ) -> Option<Held> {
-        let means = self.means.filter(|_| !self.is_owners(attempt))?;
+    ) -> Option<InstallSandbox> {
+        let sandbox_support = self
+            .sandbox_support
+            .filter(|_| !self.is_owner_run(attempt))?;
         let mut variables = variables.clone();
         variables.extend(self.variables(attempt));
-        Some(Held::new(self.files(attempt)?, means, variables))
+        Some(InstallSandbox::new(
+            self.file_rules(attempt)?,
+            sandbox_support,
+            variables,
+        ))
     }
 
     /// What a run may open; absent: the node's settings let it open all that the agent's user may.
-    pub(super) fn files(&self, attempt: &Attempt) -> Option<FileRules> {
+    pub(super) fn file_rules(&self, attempt: &Attempt) -> Option<FileRules> {
         if !self.config.confined {
             return None;
         }
         let folder = &self.config.data_folder;
         let mut rules = FileRules::default();
         if let Some(home) = &self.home
-            && !self.is_owners(attempt)
+            && !self.is_owner_run(attempt)
         {
             rules.set(home, Access::Closed);
             for programs in &self.programs {
                 rules.set(programs, Access::ReadOnly);
             }
-            for shown in &self.config.binds.shown {
-                let access = match shown.is_writable {
+            for bind in &self.config.binds.mounts {
+                let access = match bind.is_writable {
                     true => Access::Open,
                     false => Access::ReadOnly,
                 };
-                rules.set(&shown.folder, access);
+                rules.set(&bind.folder, access);
             }
         }
-        let secrets = secrets::of_all(&attempt.folder);
-        for closed in self.closed().chain([folder.clone(), secrets]) {
+        let secrets = secrets::parent_folder(&attempt.folder);
+        for closed in self.private_folders().chain([folder.clone(), secrets]) {
             rules.set(&closed, Access::Closed);
         }
         for shared in ["sdk", "environments"] {
@@ -269,7 +280,7 @@ impl Account {
         let bytecode = bytecode::cache(
             &folder.join("environments"),
             workload,
-            !self.is_owners(attempt),
+            !self.is_owner_run(attempt),
         );
         if bytecode.is_dir() {
             rules.set(&bytecode, Access::Open);
@@ -302,14 +313,14 @@ fn load_unified_memory() {
 
 /// The cluster's authority, and those that the machine believes: coordinators may show others than the platform's own
 /// clients a certificate of one of these.
-fn with_authorities_of_machine(authority: &str) -> String {
-    let machine = openssl_probe::probe().cert_file;
-    let machine = machine.and_then(|file| fs::read_to_string(file).ok());
-    format!("{authority}\n{}", machine.unwrap_or_default())
+fn with_system_cas(ca: &str) -> String {
+    let system_cas = openssl_probe::probe().cert_file;
+    let system_cas = system_cas.and_then(|file| fs::read_to_string(file).ok());
+    format!("{ca}\n{}", system_cas.unwrap_or_default())
 }
 
 /// A tenant's or a user's, as a part of a path: the platform lets no other names in.
-fn name(text: &str) -> &str {
+fn safe_name(text: &str) -> &str {
     match text {
         text if text.is_empty() || text.starts_with('.') || text.contains('/') => "nobody",
         text => text,
@@ -318,17 +329,17 @@ fn name(text: &str) -> &str {
 
 /// Whether a home is this user's alone, and neither the machine's root nor a folder that others write to.
 fn is_private(home: &Path) -> bool {
-    let about = fs::metadata(home);
+    let metadata = fs::metadata(home);
     home.parent().is_some()
-        && about.is_ok_and(|about| {
-            about.is_dir()
-                && about.uid() == rustix::process::geteuid().as_raw()
-                && about.mode() & 0o002 == 0
+        && metadata.is_ok_and(|metadata| {
+            metadata.is_dir()
+                && metadata.uid() == rustix::process::geteuid().as_raw()
+                && metadata.mode() & 0o002 == 0
         })
 }
 
 /// What of a home the programs on this search path are made of.
-fn programs(home: &Path, path: &OsStr) -> Vec<PathBuf> {
+fn program_folders(home: &Path, path: &OsStr) -> Vec<PathBuf> {
     let mut found = Vec::new();
     // With packages that are installed for one user come keys and histories.
     let local = home.join(".local");
@@ -339,13 +350,14 @@ fn programs(home: &Path, path: &OsStr) -> Vec<PathBuf> {
         for python in ["python3", "python"] {
             found.extend(installations(&folder.join(python)));
         }
-        let around = folder.parent().unwrap_or(&folder);
+        let prefix = folder.parent().unwrap_or(&folder);
         if !folder.starts_with(home) || folder == home {
             continue;
         }
-        let has = |name: &str| around.join(name).is_dir();
-        if around != home && around != local && BESIDE_PROGRAMS.iter().any(|name| has(name)) {
-            found.push(around.to_owned());
+        let has = |name: &str| prefix.join(name).is_dir();
+        if prefix != home && prefix != local && INSTALL_PREFIX_MARKERS.iter().any(|name| has(name))
+        {
+            found.push(prefix.to_owned());
         }
         found.push(folder);
     }
@@ -398,7 +410,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_a_home_others_see_programs_and_what_they_are_made_of() {
+    fn exposes_only_program_folders_of_home() {
         let home = tempfile::tempdir().unwrap();
         let home = home.path().canonicalize().unwrap();
         let at = |path: &str| home.join(path);
@@ -427,7 +439,7 @@ mod tests {
         ]
         .map(at);
         let searched = searched.into_iter().chain(["/usr/bin".into()]);
-        let mut found = programs(&home, &std::env::join_paths(searched).unwrap());
+        let mut found = program_folders(&home, &std::env::join_paths(searched).unwrap());
         found.sort();
         let expected = [
             ".cargo/bin",
@@ -443,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_virtual_environment_outside_the_home_opens_its_base_python() {
+    fn exposes_base_python_of_venv_outside_home() {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().canonicalize().unwrap().join(path);
         for folder in ["home/uv/python/3.12.7/bin", "linked/bin", "copied/bin"] {
@@ -465,21 +477,21 @@ mod tests {
             ("copied/bin", "home/uv/python/3.12.7"),
         ] {
             assert_eq!(
-                programs(&at("home"), at(environment).as_os_str())[..2],
+                program_folders(&at("home"), at(environment).as_os_str())[..2],
                 [at("home/.local/lib"), at(opened)]
             );
         }
     }
 
     #[test]
-    fn no_name_leads_out_of_the_homes() {
+    fn safe_name_prevents_path_traversal() {
         for (given, named) in [
             ("ana", "ana"),
             ("", "nobody"),
             ("..", "nobody"),
             ("a/b", "nobody"),
         ] {
-            assert_eq!(name(given), named);
+            assert_eq!(safe_name(given), named);
         }
     }
 }

@@ -3,19 +3,19 @@
 //! Only a workload that asked for a limit gets a group, or that the driver may hold by its group to a part of a GPU: a
 //! group costs several system calls, and a run that asked for nothing must not pay for it.
 
-use crate::launcher::group_for_workloads;
+use crate::launcher::workload_cgroup_root;
 use agent_core::{Assignment, GrantedDevice, Key};
-use agent_host::cgroups::{DEVICE_MEMORY, PROCESSES, TREE, hand_on};
-use agent_host::info::has_unified_control_groups;
+use agent_host::cgroups::{CGROUP_ROOT, DEVICE_MEMORY, PROCESSES, enable_controllers};
+use agent_host::info::has_cgroup_v2;
 use agent_runtime::attempt::LaunchFailure;
-use agent_runtime::cache::blobs::name_of;
+use agent_runtime::cache::blobs::agent_id;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io, process};
 
 const NAME: &str = "engineersofai-platform";
 /// Controllers of what runs ask for.
-const LIMITED: [&str; 2] = ["memory", "cpu"];
+const CONTROLLERS: [&str; 2] = ["memory", "cpu"];
 /// Length of a CPU period; the kernel's own default.
 const PERIOD_US: u64 = 100_000;
 
@@ -35,19 +35,19 @@ enum Hierarchy {
 
 /// Makes and removes the groups of attempts.
 #[derive(Debug, Clone)]
-pub(super) struct ControlGroups {
+pub(super) struct Cgroups {
     hierarchy: Hierarchy,
     /// Two agents on one machine must not share groups.
     agent: String,
 }
 
-impl ControlGroups {
+impl Cgroups {
     /// Finds out by trying: permissions alone do not tell. `folder` is this agent's alone, with its launcher's socket.
     pub(super) fn detect(folder: &Path) -> Self {
-        let root = Path::new(TREE);
-        let hierarchy = if has_unified_control_groups() {
-            let left = group_for_workloads(folder).filter(|group| is_usable(group, group));
-            let group = left.or_else(|| unified(root));
+        let root = Path::new(CGROUP_ROOT);
+        let hierarchy = if has_cgroup_v2() {
+            let delegated = workload_cgroup_root(folder).filter(|group| is_usable(group, group));
+            let group = delegated.or_else(|| create_unified_root(root));
             group.map_or(Hierarchy::None, Hierarchy::Unified)
         } else {
             let usable = |controller: &str, limit: &str| {
@@ -67,25 +67,27 @@ impl ControlGroups {
         };
         Self {
             hierarchy,
-            agent: name_of(folder),
+            agent: agent_id(folder),
         }
     }
 
     fn folders(&self, key: Key) -> Vec<PathBuf> {
         let roots: Vec<PathBuf> = match &self.hierarchy {
             // Those of an agent before us may lie where nothing was left to a service.
-            Hierarchy::Unified(root) => BTreeSet::from([root.clone(), Path::new(TREE).join(NAME)])
-                .into_iter()
-                .collect(),
+            Hierarchy::Unified(root) => {
+                BTreeSet::from([root.clone(), Path::new(CGROUP_ROOT).join(NAME)])
+                    .into_iter()
+                    .collect()
+            }
             Hierarchy::Separate { memory, cpu } => memory.iter().chain(cpu).cloned().collect(),
             Hierarchy::None => Vec::new(),
         };
-        let ending = format!(".{key}");
+        let suffix = format!(".{key}");
         // Earlier agents named them after their own process, and what those began may live yet.
-        let is_process = |agent: &str| agent.len() < 8 && agent.bytes().all(|b| b.is_ascii_digit());
+        let is_pid = |agent: &str| agent.len() < 8 && agent.bytes().all(|b| b.is_ascii_digit());
         let is_own = |name: &str| {
-            let agent = name.strip_suffix(&ending);
-            agent.is_some_and(|agent| agent == self.agent || is_process(agent))
+            let agent = name.strip_suffix(&suffix);
+            agent.is_some_and(|agent| agent == self.agent || is_pid(agent))
         };
         let entries = roots.into_iter().filter_map(|root| fs::read_dir(root).ok());
         let entries = entries.flatten().flatten();
@@ -98,7 +100,7 @@ impl ControlGroups {
     }
 
     /// What a process writes its number into to be held to the limits of a member; nothing where it has none.
-    pub(super) fn files(&self, key: Key) -> Vec<PathBuf> {
+    pub(super) fn procs_files(&self, key: Key) -> Vec<PathBuf> {
         let folders = self.folders(key).into_iter();
         folders.map(|folder| folder.join(PROCESSES)).collect()
     }
@@ -110,7 +112,7 @@ impl ControlGroups {
         let quota_us = assignment.cpu_milli * PERIOD_US / 1000;
         let mut files = Vec::new();
         let mut limit = |root: &Path, settings: &[(&str, String)]| {
-            let _place = agent_host::crash_points::around("persist", "a control group");
+            let _crash_point = agent_host::crash_points::around("persist", "a control group");
             let folder = root.join(&name);
             let outcome = fs::create_dir_all(&folder).and_then(|()| {
                 settings
@@ -129,22 +131,27 @@ impl ControlGroups {
             Hierarchy::None => {}
             Hierarchy::Unified(root) => {
                 // Written also where there is none: another run of this name may have left a group.
-                let or_none = |asked: u64| match asked {
+                let or_max = |requested: u64| match requested {
                     0 => "max".to_owned(),
-                    asked => asked.to_string(),
+                    requested => requested.to_string(),
                 };
-                let has_part = |device: &GrantedDevice| !device.simulated && device.memory_mib > 0;
-                let is_capped = assignment.devices.iter().any(has_part);
+                let has_memory_cap =
+                    |device: &GrantedDevice| !device.simulated && device.memory_mib > 0;
+                let is_capped = assignment.devices.iter().any(has_memory_cap);
                 if memory_bytes > 0 || quota_us > 0 || is_capped {
                     // The service that it was left to may have begun anew since.
-                    hand_on(root, &root.join(&name), &LIMITED);
+                    enable_controllers(root, &root.join(&name), &CONTROLLERS);
                     if is_capped {
-                        hand_on(Path::new(TREE), &root.join(&name), &[DEVICE_MEMORY]);
+                        enable_controllers(
+                            Path::new(CGROUP_ROOT),
+                            &root.join(&name),
+                            &[DEVICE_MEMORY],
+                        );
                     }
-                    let cpu = format!("{} {PERIOD_US}", or_none(quota_us));
+                    let cpu = format!("{} {PERIOD_US}", or_max(quota_us));
                     limit(
                         root,
-                        &[("memory.max", or_none(memory_bytes)), ("cpu.max", cpu)],
+                        &[("memory.max", or_max(memory_bytes)), ("cpu.max", cpu)],
                     )?;
                 }
             }
@@ -197,23 +204,24 @@ impl ControlGroups {
             Hierarchy::Separate { memory, cpu } => (memory.is_some(), cpu.is_some()),
             Hierarchy::None => (false, false),
         };
-        let say = |what: &str, asked: bool, enforced: bool| match (asked, enforced) {
-            (false, _) => format!("{what}: no limit"),
-            (true, true) => format!("{what}: control group"),
+        let describe = |resource: &str, requested: bool, enforced: bool| match (requested, enforced)
+        {
+            (false, _) => format!("{resource}: no limit"),
+            (true, true) => format!("{resource}: control group"),
             (true, false) => {
-                format!("{what}: not enforced, this node has no writable control groups")
+                format!("{resource}: not enforced, this node has no writable control groups")
             }
         };
         format!(
             "{}; {}; processes that leave the process group are not stopped with it",
-            say("memory", assignment.memory_mib > 0, has_memory),
-            say("cpu", assignment.cpu_milli > 0, has_cpu),
+            describe("memory", assignment.memory_mib > 0, has_memory),
+            describe("cpu", assignment.cpu_milli > 0, has_cpu),
         )
     }
 }
 
 /// The group of all that platforms on this machine run, where no service manager has left them one.
-fn unified(root: &Path) -> Option<PathBuf> {
+fn create_unified_root(root: &Path) -> Option<PathBuf> {
     let folder = root.join(NAME);
     fs::create_dir_all(&folder).ok()?;
     is_usable(root, &folder).then_some(folder)
@@ -222,7 +230,7 @@ fn unified(root: &Path) -> Option<PathBuf> {
 /// Whether groups below this one have the limits that runs ask for, once all from `top` down hand them on.
 fn is_usable(top: &Path, group: &Path) -> bool {
     let probe = group.join(format!("probe-{}", process::id()));
-    hand_on(top, &probe, &LIMITED);
+    enable_controllers(top, &probe, &CONTROLLERS);
     if fs::create_dir_all(&probe).is_err() {
         return false;
     }

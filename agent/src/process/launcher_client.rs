@@ -3,10 +3,11 @@
 //! After every connect the launcher's table and the attempt folders say what became of each member we
 //! believe alive; the same path serves a broken connection, a dead launcher and a fresh agent.
 
-use super::cgroup::ControlGroups;
+use super::cgroup::Cgroups;
 use super::orphans;
 use crate::launcher::{
-    Answer, Event, Request, Running, StartRequest, Word, decode, encode, knows_file_rules,
+    Event, Request, Response, RunningProcess, StartRequest, WatchdogClient, decode, encode,
+    supports_file_rules,
 };
 use agent_core::{Exit, Key, Observation, Signal};
 use agent_host::signals;
@@ -26,11 +27,11 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 
 /// Commands taken at once; their starts travel as one message.
-const BATCH: usize = 512;
+const MAX_BATCH_SIZE: usize = 512;
 /// A launcher execs and binds in a few milliseconds; past this it never will.
-const LAUNCHER_START: Duration = Duration::from_secs(10);
-const CONNECT_PAUSE: Duration = Duration::from_millis(2);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const LAUNCHER_START_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 pub(super) enum Command {
     Start(Arc<Attempt>, Box<StartRequest>),
@@ -39,7 +40,7 @@ pub(super) enum Command {
 }
 
 /// A member that was handed to the launcher and has not ended.
-struct Member {
+struct TrackedRank {
     attempt: Arc<Attempt>,
     /// Kept until the launcher has answered, to ask a new launcher again.
     request: Option<Box<StartRequest>>,
@@ -49,9 +50,9 @@ struct Member {
 pub(super) struct Connection {
     settings: ProcessSettings,
     events: RuntimeEvents,
-    control_groups: ControlGroups,
-    members: HashMap<Key, Member>,
-    live: Arc<Mutex<BTreeMap<Key, Running>>>,
+    cgroups: Cgroups,
+    ranks: HashMap<Key, TrackedRank>,
+    live: Arc<Mutex<BTreeMap<Key, RunningProcess>>>,
     /// Spools of attempts that have ended, for [`leftovers::sweep`].
     ended: std::sync::mpsc::Sender<PathBuf>,
     /// An older launcher was ended: if its heir is no better, that one stays.
@@ -59,16 +60,16 @@ pub(super) struct Connection {
 }
 
 /// Why the inner loop ended.
-enum Broken {
+enum Disconnect {
     /// The runtime was dropped.
     Finished,
     /// The launcher is gone or unreachable.
     Launcher(io::Error),
 }
 
-impl From<io::Error> for Broken {
+impl From<io::Error> for Disconnect {
     fn from(error: io::Error) -> Self {
-        Broken::Launcher(error)
+        Disconnect::Launcher(error)
     }
 }
 
@@ -76,16 +77,16 @@ impl Connection {
     pub(super) fn new(
         settings: ProcessSettings,
         events: RuntimeEvents,
-        control_groups: ControlGroups,
-        live: Arc<Mutex<BTreeMap<Key, Running>>>,
+        cgroups: Cgroups,
+        live: Arc<Mutex<BTreeMap<Key, RunningProcess>>>,
     ) -> Self {
-        let (ended, of_ended) = std::sync::mpsc::channel();
-        std::thread::spawn(move || orphans::sweep(&of_ended));
+        let (ended, ended_receiver) = std::sync::mpsc::channel();
+        std::thread::spawn(move || orphans::sweep(&ended_receiver));
         Self {
             settings,
             events,
-            control_groups,
-            members: HashMap::new(),
+            cgroups,
+            ranks: HashMap::new(),
             live,
             ended,
             has_replaced: false,
@@ -93,20 +94,20 @@ impl Connection {
     }
 
     pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
-        let mut waiting = Vec::new();
+        let mut pending = Vec::new();
         loop {
             // Nothing to watch and nothing to do: a launcher is not worth its memory.
-            if self.members.is_empty()
-                && waiting.is_empty()
-                && commands.recv_many(&mut waiting, BATCH).await == 0
+            if self.ranks.is_empty()
+                && pending.is_empty()
+                && commands.recv_many(&mut pending, MAX_BATCH_SIZE).await == 0
             {
                 return;
             }
-            match self.serve(&mut commands, &mut waiting).await {
-                Err(Broken::Finished) => return,
-                Err(Broken::Launcher(error)) => {
+            match self.serve(&mut commands, &mut pending).await {
+                Err(Disconnect::Finished) => return,
+                Err(Disconnect::Launcher(error)) => {
                     tracing::warn!(%error, "the launcher's connection broke");
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                 }
                 Ok(()) => {}
             }
@@ -116,17 +117,17 @@ impl Connection {
     async fn serve(
         &mut self,
         commands: &mut mpsc::UnboundedReceiver<Command>,
-        waiting: &mut Vec<Command>,
-    ) -> Result<(), Broken> {
+        pending: &mut Vec<Command>,
+    ) -> Result<(), Disconnect> {
         let stream = match self.connect().await {
             Ok(stream) => {
-                if let Err(error) = self.settings.word.repeat(&self.settings.folder) {
+                if let Err(error) = self.settings.watchdog.resend(&self.settings.folder) {
                     tracing::warn!(%error, "the launcher does not hear of the lease");
                 }
                 stream
             }
             Err(error) => {
-                self.give_up_starts(waiting, &error);
+                self.fail_pending_starts(pending, &error);
                 return Err(error.into());
             }
         };
@@ -134,16 +135,16 @@ impl Connection {
         let (mut reader, mut writer) = stream.into_split();
         let mut input = Vec::with_capacity(64 << 10);
         let table = loop {
-            if let Some(answer) = decode::<Answer>(&mut input)? {
-                match answer {
-                    Answer::Table(table) => break table,
-                    Answer::Events(_) => continue,
+            if let Some(response) = decode::<Response>(&mut input)? {
+                match response {
+                    Response::Table(table) => break table,
+                    Response::Events(_) => continue,
                 }
             }
             read_more(&mut reader, &mut input).await?;
         };
         // After an upgrade the launcher of before would start runs by its own, older rules for as long as an agent is there.
-        let is_old = !knows_file_rules(&self.settings.folder);
+        let is_old = !supports_file_rules(&self.settings.folder);
         if table.is_empty() && is_old && !std::mem::replace(&mut self.has_replaced, true) {
             if let Some(launcher) = launcher.and_then(Pid::from_raw) {
                 kill_process(launcher, rustix::process::Signal::TERM).map_err(io::Error::from)?;
@@ -153,24 +154,24 @@ impl Connection {
         let mut output = Vec::new();
         self.reconcile(&table, &mut output)?;
         loop {
-            self.take(waiting, &table, &mut output)?;
+            self.encode_commands(pending, &table, &mut output)?;
             if !output.is_empty() {
-                let _place = agent_host::crash_points::around("send", "to the launcher");
+                let _crash_point = agent_host::crash_points::around("send", "to the launcher");
                 writer.write_all(&output).await?;
                 output.clear();
             }
             tokio::select! {
-                count = commands.recv_many(waiting, BATCH) => {
+                count = commands.recv_many(pending, MAX_BATCH_SIZE) => {
                     if count == 0 {
-                        return Err(Broken::Finished);
+                        return Err(Disconnect::Finished);
                     }
                 }
                 read = read_more(&mut reader, &mut input) => {
                     read?;
-                    while let Some(answer) = decode::<Answer>(&mut input)? {
-                        if let Answer::Events(events) = answer {
+                    while let Some(response) = decode::<Response>(&mut input)? {
+                        if let Response::Events(events) = response {
                             for event in events {
-                                self.happened(event);
+                                self.handle_event(event);
                             }
                         }
                     }
@@ -180,20 +181,20 @@ impl Connection {
     }
 
     /// Turns commands into frames; all starts of a batch into one.
-    fn take(
+    fn encode_commands(
         &mut self,
-        waiting: &mut Vec<Command>,
-        table: &[Running],
+        pending: &mut Vec<Command>,
+        table: &[RunningProcess],
         output: &mut Vec<u8>,
     ) -> io::Result<()> {
         let mut starts = Vec::new();
-        for command in waiting.drain(..) {
+        for command in pending.drain(..) {
             match command {
                 Command::Start(attempt, request) => {
                     starts.push((*request).clone());
-                    self.members.insert(
+                    self.ranks.insert(
                         attempt.key(),
-                        Member {
+                        TrackedRank {
                             attempt,
                             request: Some(request),
                             running: false,
@@ -201,16 +202,16 @@ impl Connection {
                     );
                 }
                 Command::Signal(key, signal) => {
-                    let signal = signals::kernels(signal);
+                    let signal = signals::to_os_signal(signal);
                     let request = Request::Signal {
                         name: key.to_string(),
                         signal: signal.as_raw(),
                     };
                     encode(&request, output)?;
                 }
-                Command::Adopt(attempts, answer) => {
+                Command::Adopt(attempts, response) => {
                     let found = self.adopt(attempts, table);
-                    let _ = answer.send(found);
+                    let _ = response.send(found);
                 }
             }
         }
@@ -243,7 +244,7 @@ impl Connection {
             launcher.env_remove(variable);
         }
         let mut launcher = launcher.spawn()?;
-        let until = tokio::time::Instant::now() + LAUNCHER_START;
+        let deadline = tokio::time::Instant::now() + LAUNCHER_START_TIMEOUT;
         loop {
             match UnixStream::connect(&short).await {
                 Ok(stream) => return Ok(stream),
@@ -258,10 +259,10 @@ impl Connection {
                             self.settings.folder.join("launcher.log").display()
                         )));
                     }
-                    if tokio::time::Instant::now() > until {
+                    if tokio::time::Instant::now() > deadline {
                         return Err(error);
                     }
-                    tokio::time::sleep(CONNECT_PAUSE).await;
+                    tokio::time::sleep(CONNECT_POLL_INTERVAL).await;
                 }
             }
         }
@@ -269,53 +270,57 @@ impl Connection {
 
     /// No launcher: what has surely not started fails as the node's fault, so that the coordinator can
     /// place it elsewhere. Commands about live members wait.
-    fn give_up_starts(&mut self, waiting: &mut Vec<Command>, error: &io::Error) {
+    fn fail_pending_starts(&mut self, pending: &mut Vec<Command>, error: &io::Error) {
         let message = format!("no launcher: {error}");
-        let mut kept = Vec::new();
-        for command in waiting.drain(..) {
+        let mut remaining = Vec::new();
+        for command in pending.drain(..) {
             match command {
-                Command::Start(attempt, _) => self.tell(
+                Command::Start(attempt, _) => self.report(
                     attempt.key(),
                     Observation::LaunchFailed {
                         message: message.clone(),
                         node_fault: true,
                     },
                 ),
-                other => kept.push(other),
+                other => remaining.push(other),
             }
         }
-        *waiting = kept;
+        *pending = remaining;
     }
 
     /// What we believe alive, against the launcher's table and the disk.
-    fn reconcile(&mut self, table: &[Running], output: &mut Vec<u8>) -> io::Result<()> {
-        let names: HashMap<&str, &Running> = table
+    fn reconcile(&mut self, table: &[RunningProcess], output: &mut Vec<u8>) -> io::Result<()> {
+        let names: HashMap<&str, &RunningProcess> = table
             .iter()
             .map(|running| (running.name.as_str(), running))
             .collect();
-        let mut again = Vec::new();
-        for key in self.members.keys().copied().collect::<Vec<_>>() {
-            let Some(member) = self.members.get(&key) else {
+        let mut resend = Vec::new();
+        for key in self.ranks.keys().copied().collect::<Vec<_>>() {
+            let Some(rank) = self.ranks.get(&key) else {
                 continue;
             };
             let found = names.get(key.to_string().as_str()).copied();
-            match found_on_disk(&member.attempt, found) {
-                Some(Event::Started(running)) => self.happened(Event::Started(running)),
-                Some(event) => self.happened(event),
+            match recover_event(&rank.attempt, found) {
+                Some(Event::Started(running)) => self.handle_event(Event::Started(running)),
+                Some(event) => self.handle_event(event),
                 None => {
                     // Never started: the request was lost with the connection.
-                    if let Some(request) = &member.request {
-                        again.push((**request).clone());
+                    if let Some(request) = &rank.request {
+                        resend.push((**request).clone());
                     }
                 }
             }
         }
-        encode_starts(&again, output)?;
+        encode_starts(&resend, output)?;
         Ok(())
     }
 
-    fn adopt(&mut self, attempts: Vec<Arc<Attempt>>, table: &[Running]) -> Vec<(Key, Observation)> {
-        let names: HashMap<&str, &Running> = table
+    fn adopt(
+        &mut self,
+        attempts: Vec<Arc<Attempt>>,
+        table: &[RunningProcess],
+    ) -> Vec<(Key, Observation)> {
+        let names: HashMap<&str, &RunningProcess> = table
             .iter()
             .map(|running| (running.name.as_str(), running))
             .collect();
@@ -326,17 +331,17 @@ impl Connection {
             // The table is from when we connected. What it names may have ended since: then the record
             // is on disk, and its event has come or comes for a member not yet in our list.
             let on_disk = match running {
-                Some(_) if read_exit(&attempt.folder).is_some() => found_on_disk(&attempt, None),
-                running => found_on_disk(&attempt, running),
+                Some(_) if read_exit(&attempt.folder).is_some() => recover_event(&attempt, None),
+                running => recover_event(&attempt, running),
             };
             let Some(event) = on_disk else {
                 continue;
             };
             if let Event::Started(running) = &event {
                 self.lock_live().insert(key, running.clone());
-                self.members.insert(
+                self.ranks.insert(
                     key,
-                    Member {
+                    TrackedRank {
                         attempt: Arc::clone(&attempt),
                         request: None,
                         running: true,
@@ -348,11 +353,11 @@ impl Connection {
         found
     }
 
-    fn lock_live(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Running>> {
+    fn lock_live(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, RunningProcess>> {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn happened(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let name = match &event {
             Event::Started(running) => &running.name,
             Event::Failed { name, .. } | Event::Ended { name, .. } => name,
@@ -360,23 +365,23 @@ impl Connection {
         let Ok(key) = name.parse::<Key>() else {
             return;
         };
-        let Some(member) = self.members.get_mut(&key) else {
+        let Some(rank) = self.ranks.get_mut(&key) else {
             return;
         };
-        let attempt = Arc::clone(&member.attempt);
+        let attempt = Arc::clone(&rank.attempt);
         if let Event::Started(running) = &event {
-            member.request = None;
-            if std::mem::replace(&mut member.running, true) {
+            rank.request = None;
+            if std::mem::replace(&mut rank.running, true) {
                 return;
             }
             let running = running.clone();
             self.lock_live().insert(key, running);
         } else {
-            self.members.remove(&key);
+            self.ranks.remove(&key);
             self.lock_live().remove(&key);
         }
         let observation = self.observation(&attempt, event);
-        self.tell(key, observation);
+        self.report(key, observation);
     }
 
     fn observation(&self, attempt: &Attempt, event: Event) -> Observation {
@@ -404,8 +409,7 @@ impl Connection {
                     } => lost(message),
                     // A shell says by its own code how the program ended that it waited for.
                     ExitRecord { code, .. }
-                        if code != Some(0)
-                            && self.control_groups.out_of_memory(&attempt.assignment) =>
+                        if code != Some(0) && self.cgroups.out_of_memory(&attempt.assignment) =>
                     {
                         Exit::OutOfMemory {
                             message: format!(
@@ -427,7 +431,7 @@ impl Connection {
         }
     }
 
-    fn tell(&self, key: Key, observation: Observation) {
+    fn report(&self, key: Key, observation: Observation) {
         let _ = self.events.send(RuntimeEvent { key, observation });
     }
 }
@@ -435,14 +439,14 @@ impl Connection {
 /// Frames of so many starts that the largest workload the coordinator admits, of 256 KiB, still fits
 /// into the limit of one.
 fn encode_starts(starts: &[StartRequest], output: &mut Vec<u8>) -> io::Result<()> {
-    for some in starts.chunks(64) {
-        encode(&Request::Start(some.to_vec()), output)?;
+    for batch in starts.chunks(64) {
+        encode(&Request::Start(batch.to_vec()), output)?;
     }
     Ok(())
 }
 
 /// What the folder and the table say of an attempt; nothing when it never started.
-fn found_on_disk(attempt: &Attempt, running: Option<&Running>) -> Option<Event> {
+fn recover_event(attempt: &Attempt, running: Option<&RunningProcess>) -> Option<Event> {
     let name = attempt.key().to_string();
     if let Some(running) = running {
         return Some(Event::Started(running.clone()));
@@ -500,5 +504,5 @@ pub struct ProcessSettings {
     /// The launcher's socket and log live here.
     pub folder: PathBuf,
     /// What each launcher is told before anything is asked of it.
-    pub word: Arc<Word>,
+    pub watchdog: Arc<WatchdogClient>,
 }

@@ -10,16 +10,16 @@ pub(crate) mod exec;
 pub(crate) mod launcher_client;
 mod orphans;
 
-use crate::critical_task::vital;
-use crate::launcher::{Running, StartRequest};
-use crate::sandbox::{Confinement, Means};
+use crate::critical_task::exit_on_panic;
+use crate::launcher::{RunningProcess, StartRequest};
+use crate::sandbox::{Sandbox, SandboxSupport};
 pub use account::Account;
 use agent_core::{Assignment, Key, Observation, Signal};
 use agent_runtime::attempt::{Attempt, LaunchFailure, secrets};
-use agent_runtime::exec::{Program, Visit};
-use agent_runtime::{NodeContext, Places, Progress, Runtime, command, mps};
-use cgroup::ControlGroups;
-pub use environments::{Environment, Environments, Held};
+use agent_runtime::exec::{ExecCommand, ExecSession};
+use agent_runtime::{NodeContext, Progress, Runtime, WorkloadLayout, command, mps};
+use cgroup::Cgroups;
+pub use environments::{Environment, Environments, InstallSandbox};
 use futures::future::BoxFuture;
 use launcher_client::{Command, Connection, ProcessSettings};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Variables of the agent's own environment that a workload sees. Everything else stays here: the agent
 /// may hold tokens.
-const PASSED_ON: &[&str] = &[
+const INHERITED_VARIABLES: &[&str] = &[
     "PATH",
     "USER",
     "LOGNAME",
@@ -71,14 +71,14 @@ pub struct ProcessRuntime {
     context: Arc<NodeContext>,
     environments: Arc<Environments>,
     account: Arc<Account>,
-    control_groups: ControlGroups,
-    passed_on: BTreeMap<String, String>,
+    cgroups: Cgroups,
+    inherited: BTreeMap<String, String>,
     /// Virtual environment of attempts that are prepared and not started yet.
     prepared: Mutex<BTreeMap<Key, Environment>>,
     commands: mpsc::UnboundedSender<Command>,
     /// Set when the first workload with code has had the SDK compiled.
     sdk_compiled: tokio::sync::OnceCell<()>,
-    live: Arc<Mutex<BTreeMap<Key, Running>>>,
+    live: Arc<Mutex<BTreeMap<Key, RunningProcess>>>,
 }
 
 impl ProcessRuntime {
@@ -91,22 +91,25 @@ impl ProcessRuntime {
     ) -> io::Result<Arc<Self>> {
         std::fs::create_dir_all(&settings.folder)?;
         let (commands, receiver) = mpsc::unbounded_channel();
-        let control_groups = ControlGroups::detect(&settings.folder);
+        let cgroups = Cgroups::detect(&settings.folder);
         let live = Arc::new(Mutex::new(BTreeMap::new()));
         let connection = Connection::new(
             settings,
             context.events.clone(),
-            control_groups.clone(),
+            cgroups.clone(),
             Arc::clone(&live),
         );
-        tokio::spawn(vital("launcher's connection", connection.run(receiver)));
-        let mut passed_on: BTreeMap<String, String> = PASSED_ON
+        tokio::spawn(exit_on_panic(
+            "launcher's connection",
+            connection.run(receiver),
+        ));
+        let mut inherited: BTreeMap<String, String> = INHERITED_VARIABLES
             .iter()
             .filter_map(|name| Some(((*name).to_owned(), std::env::var(name).ok()?)))
             .filter(|(name, value)| !has_password(name, value))
             .collect();
         // Where a machine has python3 only, "python" still means it; last, so that it hides nothing.
-        let path = passed_on.entry("PATH".to_owned()).or_insert_with(|| {
+        let path = inherited.entry("PATH".to_owned()).or_insert_with(|| {
             "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned()
         });
         path.push(':');
@@ -117,8 +120,8 @@ impl ProcessRuntime {
             context,
             environments,
             account: Arc::new(account),
-            control_groups,
-            passed_on,
+            cgroups,
+            inherited,
             prepared: Mutex::new(BTreeMap::new()),
             sdk_compiled: tokio::sync::OnceCell::new(),
             commands,
@@ -130,7 +133,7 @@ impl ProcessRuntime {
         self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn live(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, Running>> {
+    fn live(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, RunningProcess>> {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -143,26 +146,28 @@ impl ProcessRuntime {
         if workload.command.first().is_none_or(String::is_empty) {
             return Err(LaunchFailure::user("the command is empty"));
         }
-        self.context.lay_out(attempt, progress).await?;
+        self.context.materialize(attempt, progress).await?;
         working_folder(attempt)?;
-        self.account.lay_out(attempt)?;
+        self.account.prepare(attempt)?;
         if let Some(mps) = &self.context.mps
-            && let Err(why) = mps.hold(attempt).await
+            && let Err(reason) = mps.attach(attempt).await
         {
-            tracing::warn!(run = %attempt.key(), why, "MPS does not hold it: it is watched alone");
+            tracing::warn!(run = %attempt.key(), reason, "MPS does not hold it: it is watched alone");
         }
         // A bare command starts within milliseconds, and does not wait for work that only Python code needs.
         let has_code = !workload.source_sha256.is_empty()
             || !workload.files_sha256.is_empty()
-            || attempt.is_of_pipeline();
+            || attempt.is_pipeline_run();
         let compile_sdk = async {
             if has_code {
                 let compile = || crate::sdk::compile(&self.context.sdk, self.account.python());
                 self.sdk_compiled.get_or_init(compile).await;
             }
         };
-        let held = self.account.installer(attempt, &self.passed_on);
-        let environment = self.environments.ensure(attempt, held.as_ref(), progress);
+        let sandbox = self.account.install_sandbox(attempt, &self.inherited);
+        let environment = self
+            .environments
+            .ensure(attempt, sandbox.as_ref(), progress);
         let (environment, ()) = tokio::join!(environment, compile_sdk);
         if let Some(environment) = environment? {
             if has_code && !workload.serves {
@@ -178,7 +183,7 @@ impl ProcessRuntime {
     fn request(&self, attempt: &Attempt) -> Result<StartRequest, LaunchFailure> {
         let key = attempt.key();
         let working_folder = working_folder(attempt)?;
-        let mut variables = self.passed_on.clone();
+        let mut variables = self.inherited.clone();
         variables.extend(self.account.variables(attempt));
         let environment = self.prepared().remove(&key);
         if let Some(environment) = &environment {
@@ -188,17 +193,17 @@ impl ProcessRuntime {
         }
         let socket = attempt.socket();
         let secrets = secrets::folder(attempt);
-        let places = Places {
+        let layout = WorkloadLayout {
             work: &attempt.work(),
             spool: &attempt.spool(),
             sdk: &self.context.sdk,
             socket: socket.as_deref(),
             secrets: secrets.as_deref(),
-            link: self.context.link.as_deref(),
+            interface: self.context.interface.as_deref(),
             master: None,
             coordinators: &self.account.coordinators(),
         };
-        variables.extend(self.context.environment(attempt, places, &self.passed_on));
+        variables.extend(self.context.environment(attempt, layout, &self.inherited));
         variables.extend(mps::variables(attempt));
         if let Some(environment) = environment {
             environment.activate(&mut variables);
@@ -206,11 +211,11 @@ impl ProcessRuntime {
         Ok(StartRequest {
             name: key.to_string(),
             folder: attempt.folder.clone(),
-            command: command::patient(&attempt.assignment.workload).into_owned(),
+            command: command::with_signal_traps(&attempt.assignment.workload).into_owned(),
             working_folder,
             environment: variables.into_iter().collect(),
-            control_groups: self.control_groups.create(&attempt.assignment)?,
-            files: self.account.files(attempt),
+            control_groups: self.cgroups.create(&attempt.assignment)?,
+            files: self.account.file_rules(attempt),
         })
     }
 }
@@ -222,20 +227,20 @@ fn has_password(name: &str, value: &str) -> bool {
 
 /// The folder a command starts in; it must be within the package.
 fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
-    let asked = &attempt.assignment.workload.working_folder;
-    if asked.is_empty() || asked == "." {
+    let requested = &attempt.assignment.workload.working_folder;
+    if requested.is_empty() || requested == "." {
         return Ok(attempt.work());
     }
-    let inside = Path::new(asked).components().all(|part| {
+    let inside = Path::new(requested).components().all(|part| {
         matches!(
             part,
             std::path::Component::Normal(_) | std::path::Component::CurDir
         )
     });
-    let folder = attempt.work().join(asked);
+    let folder = attempt.work().join(requested);
     if !inside || !folder.is_dir() {
         return Err(LaunchFailure::user(format!(
-            "the working folder {asked:?} is not a folder of the package"
+            "the working folder {requested:?} is not a folder of the package"
         )));
     }
     Ok(folder)
@@ -251,14 +256,14 @@ impl Runtime for ProcessRuntime {
         attempts: Vec<Arc<Attempt>>,
     ) -> BoxFuture<'_, Result<Vec<(Key, Observation)>, LaunchFailure>> {
         Box::pin(async move {
-            let nothing = attempts.is_empty();
-            let (answer, found) = oneshot::channel();
-            let _ = self.commands.send(Command::Adopt(attempts, answer));
-            if nothing {
+            let is_empty = attempts.is_empty();
+            let (sender, receiver) = oneshot::channel();
+            let _ = self.commands.send(Command::Adopt(attempts, sender));
+            if is_empty {
                 // Sent all the same: it warms the launcher up before the first run comes.
                 return Ok(Vec::new());
             }
-            found
+            receiver
                 .await
                 .map_err(|_| LaunchFailure::node("the launcher's connection has ended"))
         })
@@ -292,29 +297,28 @@ impl Runtime for ProcessRuntime {
         let _ = self.commands.send(Command::Signal(key, signal));
     }
 
-    fn start_beside(
+    fn exec(
         &self,
         attempt: Arc<Attempt>,
-        program: Program,
-    ) -> BoxFuture<'static, Result<Visit, String>> {
+        program: ExecCommand,
+    ) -> BoxFuture<'static, Result<ExecSession, String>> {
         let key = attempt.key();
-        let first = self.live().get(&key).cloned();
-        let groups = self.control_groups.files(key);
-        let files = self.account.files(&attempt);
+        let leader = self.live().get(&key).cloned();
+        let groups = self.cgroups.procs_files(key);
+        let files = self.account.file_rules(&attempt);
         Box::pin(async move {
-            let first = first.ok_or("the run has no process here")?;
+            let leader = leader.ok_or("the run has no process here")?;
             let folder = working_folder(&attempt).map_err(|failure| failure.message)?;
-            let confinement =
-                Confinement::beside(first.process, files.as_ref().zip(first.confined_by));
-            let confinement = confinement
+            let sandbox = Sandbox::for_exec(leader.process, files.as_ref().zip(leader.confined_by));
+            let sandbox = sandbox
                 .map_err(|error| format!("it cannot be kept to what the run may open: {error}"))?;
-            exec::beside(first.process, &folder, &groups, confinement, &program)
+            exec::start(leader.process, &folder, &groups, sandbox, &program)
         })
     }
 
     fn forget(&self, key: Key) {
         self.prepared().remove(&key);
-        self.control_groups.remove(key);
+        self.cgroups.remove(key);
     }
 
     fn enforcement(&self, assignment: &Assignment) -> String {
@@ -329,8 +333,8 @@ impl Runtime for ProcessRuntime {
             .live()
             .get(&assignment.key)
             .and_then(|live| live.confined_by);
-        let files = confined_by.map_or(UNCONFINED, Means::enforcement);
-        let limits = self.control_groups.enforcement(assignment);
+        let files = confined_by.map_or(UNCONFINED, SandboxSupport::enforcement);
+        let limits = self.cgroups.enforcement(assignment);
         format!("{devices}; {limits}; {files}")
     }
 

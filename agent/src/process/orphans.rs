@@ -14,14 +14,14 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 /// The variable that names the folder an installer writes into.
-pub(super) const INSTALLS_INTO: &str = "PLATFORM_INSTALLS_INTO";
+pub(super) const INSTALL_TARGET_VARIABLE: &str = "PLATFORM_INSTALLS_INTO";
 /// Between two looks at all processes, which take some milliseconds each: hundreds of runs may end in a second.
-const SWEEP_AGAIN: Duration = Duration::from_millis(500);
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 /// The variable that names an attempt's spool.
-const SPOOL: &str = "PLATFORM_SPOOL";
+const SPOOL_VARIABLE: &str = "PLATFORM_SPOOL";
 /// How long killed processes may take to be gone: one in the midst of a write to a slow disk is not
 /// gone at once.
-const GONE_WITHIN: Duration = Duration::from_secs(30);
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Kills what has left the process group of an attempt that ended, as daemons do, whenever it is told of one.
 ///
@@ -29,24 +29,24 @@ const GONE_WITHIN: Duration = Duration::from_secs(30);
 pub(super) fn sweep(ended: &mpsc::Receiver<PathBuf>) {
     while let Ok(first) = ended.recv() {
         let spools: BTreeSet<PathBuf> = std::iter::once(first).chain(ended.try_iter()).collect();
-        let killed = kill_marked(SPOOL, |spool| spools.contains(spool));
+        let killed = kill_marked(SPOOL_VARIABLE, |spool| spools.contains(spool));
         if killed > 0 {
             tracing::info!(killed, "processes of ended runs lived on, and do no more");
         }
-        std::thread::sleep(SWEEP_AGAIN);
+        std::thread::sleep(MIN_SWEEP_INTERVAL);
     }
 }
 
 /// Kills every process whose environment names this attempt's spool; how many there were.
 pub(super) fn kill(spool: &Path) -> usize {
-    kill_marked(SPOOL, |marked| marked == spool)
+    kill_marked(SPOOL_VARIABLE, |marked| marked == spool)
 }
 
 /// Kills every installer that still writes into this folder, and waits until none does.
 pub(super) fn kill_installers(folder: &Path) -> io::Result<()> {
-    let begun = Instant::now();
-    while kill_marked(INSTALLS_INTO, |marked| marked == folder) > 0 {
-        if begun.elapsed() > GONE_WITHIN {
+    let started = Instant::now();
+    while kill_marked(INSTALL_TARGET_VARIABLE, |marked| marked == folder) > 0 {
+        if started.elapsed() > KILL_TIMEOUT {
             return Err(io::Error::other(
                 "an installer of an earlier agent still writes into it and cannot be killed",
             ));
@@ -57,9 +57,9 @@ pub(super) fn kill_installers(folder: &Path) -> io::Result<()> {
 }
 
 /// Kills every process in whose environment this variable names such a folder; how many there were.
-fn kill_marked(variable: &str, is_such: impl Fn(&Path) -> bool) -> usize {
+fn kill_marked(variable: &str, matches: impl Fn(&Path) -> bool) -> usize {
     processes::signal(Signal::KILL, |process| {
         processes::variable(process, variable)
-            .is_some_and(|value| is_such(Path::new(OsStr::from_bytes(&value))))
+            .is_some_and(|value| matches(Path::new(OsStr::from_bytes(&value))))
     })
 }

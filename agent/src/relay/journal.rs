@@ -4,12 +4,12 @@
 //! are left alone, a torn last line is not a record yet, and links lead nowhere.
 
 use crate::checkpoints::SnapshotCache;
-use crate::session::transfer::{Transfer, TransferError};
+use crate::session::transfer::{TransferClient, TransferError};
 use agent_core::Key;
 use agent_host::beneath;
 use agent_journal::{
-    Appended, Destination, Piece, SendError, Sender, Sifted, Skipped, checkpoint_files, files_of,
-    is_writer, last_checkpoint_us, lost,
+    Appended, Destination, JournalChunk, RecordBatch, SendError, Sender, SkippedLine,
+    checkpoint_files, is_writer, last_checkpoint_us, lost_record, referenced_files,
 };
 use agent_runtime::attempt::{Attempt, logs, uploads};
 use cap_std::fs::Dir;
@@ -21,22 +21,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 /// Each is on the coordinator's disk before it is answered: a run may keep thousands of small ones.
-const FILES_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_UPLOADS: usize = 8;
 
 /// Where sending one attempt's journals stands. Lost with the agent, rebuilt from the disk: the store
 /// skips what it has.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct JournalProgress {
     writers: BTreeMap<(String, String), Sender>,
     /// Loaded on first use.
     uploaded: Option<BTreeSet<String>>,
     /// Run and name of writers that the store never takes.
-    refused: BTreeSet<(String, String)>,
+    rejected: BTreeSet<(String, String)>,
     /// When all work was last saved, by what was read since it was last asked.
     checkpointed_us: Option<u64>,
 }
 
-impl Progress {
+impl JournalProgress {
     /// When the workload last said that all its work is saved, once for each time that it did.
     pub(super) fn take_checkpoint(&mut self) -> Option<u64> {
         self.checkpointed_us.take()
@@ -48,16 +48,16 @@ impl Progress {
         &mut self,
         attempt: &Attempt,
         ended: bool,
-        transfer: &Transfer,
+        transfer: &TransferClient,
     ) -> Result<u64, TransferError> {
-        let own = attempt.tracked_run();
+        let own_run = attempt.tracked_run();
         let mut sent = 0;
-        let mut trouble = None;
+        let mut first_error = None;
         let Some(spool) = beneath::root(&attempt.spool())? else {
             return Ok(0);
         };
         for run in folders(&spool)? {
-            if run != own && !is_nested(&run, &own) {
+            if run != own_run && !is_nested(&run, &own_run) {
                 continue;
             }
             let Some(run_folder) = beneath::folder(&spool, &run)? else {
@@ -67,14 +67,14 @@ impl Progress {
                 if !is_writer(&writer) {
                     continue;
                 }
-                let call = Call {
+                let context = WriterContext {
                     attempt,
                     transfer,
                     run_folder: &run_folder,
                     run: &run,
                     writer: &writer,
                 };
-                match self.drain_writer(&call, ended).await {
+                match self.drain_writer(&context, ended).await {
                     Ok(records) => sent += records,
                     Err(TransferError::Disk(error))
                         if matches!(
@@ -82,37 +82,41 @@ impl Progress {
                             io::ErrorKind::FileTooLarge | io::ErrorKind::InvalidData
                         ) =>
                     {
-                        self.refuse(&call, &error.to_string());
+                        self.reject_writer(&context, &error.to_string());
                     }
-                    Err(TransferError::Refused(why)) => self.refuse(&call, &why),
+                    Err(TransferError::Rejected(reason)) => self.reject_writer(&context, &reason),
                     Err(error @ (TransferError::Conflict { .. } | TransferError::Disk(_))) => {
-                        trouble.get_or_insert(error);
+                        first_error.get_or_insert(error);
                     }
                     Err(error) => return Err(error),
                 }
             }
         }
-        trouble.map_or(Ok(sent), Err)
+        first_error.map_or(Ok(sent), Err)
     }
 
     /// Nothing more of this writer is sent.
-    fn refuse(&mut self, call: &Call<'_>, why: &str) {
-        let (run, writer) = (call.run, call.writer);
-        self.refused.insert((run.to_owned(), writer.to_owned()));
-        let text = format!("nothing more of {run}/{writer} can be recorded: {why}");
-        tell(call.attempt, 1, &text);
+    fn reject_writer(&mut self, context: &WriterContext<'_>, reason: &str) {
+        let (run, writer) = (context.run, context.writer);
+        self.rejected.insert((run.to_owned(), writer.to_owned()));
+        let text = format!("nothing more of {run}/{writer} can be recorded: {reason}");
+        report_skipped(context.attempt, 1, &text);
     }
 
-    async fn drain_writer(&mut self, call: &Call<'_>, ended: bool) -> Result<u64, TransferError> {
-        let name = (call.run.to_owned(), call.writer.to_owned());
-        if self.refused.contains(&name) {
+    async fn drain_writer(
+        &mut self,
+        context: &WriterContext<'_>,
+        ended: bool,
+    ) -> Result<u64, TransferError> {
+        let name = (context.run.to_owned(), context.writer.to_owned());
+        if self.rejected.contains(&name) {
             return Ok(0);
         }
-        let Some(folder) = beneath::folder(call.run_folder, call.writer)? else {
+        let Some(folder) = beneath::folder(context.run_folder, context.writer)? else {
             return Ok(0);
         };
         let mut destination = GrpcDestination {
-            call,
+            context,
             uploaded: &mut self.uploaded,
             checkpointed_us: &mut self.checkpointed_us,
             records: 0,
@@ -120,8 +124,8 @@ impl Progress {
         let sender = self.writers.entry(name).or_default();
         match sender.drain(&folder, ended, &mut destination).await {
             Ok(()) => Ok(destination.records),
-            Err(SendError::Conflict { why, watermark }) => {
-                Err(TransferError::Conflict { why, watermark })
+            Err(SendError::Conflict { reason, watermark }) => {
+                Err(TransferError::Conflict { reason, watermark })
             }
             Err(SendError::Disk(error)) => Err(error.into()),
             Err(SendError::Destination(error)) => Err(error),
@@ -131,7 +135,7 @@ impl Progress {
 
 /// The tracking store, reached through the agent's connection to the coordinator.
 struct GrpcDestination<'a> {
-    call: &'a Call<'a>,
+    context: &'a WriterContext<'a>,
     uploaded: &'a mut Option<BTreeSet<String>>,
     checkpointed_us: &'a mut Option<u64>,
     records: u64,
@@ -140,52 +144,60 @@ struct GrpcDestination<'a> {
 impl Destination for GrpcDestination<'_> {
     type Error = TransferError;
 
-    async fn upload_files(&mut self, batch: &mut Sifted) -> Result<(), TransferError> {
+    async fn upload_files(&mut self, batch: &mut RecordBatch) -> Result<(), TransferError> {
         // Preemption needs the time of the last checkpoint even while the store is down.
         *self.checkpointed_us = last_checkpoint_us(&batch.lines).max(*self.checkpointed_us);
-        let attempt = self.call.attempt;
+        let attempt = self.context.attempt;
         let uploaded = self
             .uploaded
             .get_or_insert_with(|| uploads::list(attempt).map(|file| file.sha256).collect());
-        self.call.send_files(batch, uploaded).await
+        self.context.send_files(batch, uploaded).await
     }
 
-    async fn append(&mut self, batch: &mut Sifted) -> Result<Appended, SendError<TransferError>> {
-        self.call.append(batch).await.map_err(|error| match error {
-            TransferError::Conflict { why, watermark } => SendError::Conflict { why, watermark },
-            error => SendError::Destination(error),
-        })
+    async fn append(
+        &mut self,
+        batch: &mut RecordBatch,
+    ) -> Result<Appended, SendError<TransferError>> {
+        self.context
+            .append(batch)
+            .await
+            .map_err(|error| match error {
+                TransferError::Conflict { reason, watermark } => {
+                    SendError::Conflict { reason, watermark }
+                }
+                error => SendError::Destination(error),
+            })
     }
 
-    fn finish(&mut self, folder: &Dir, piece: &Piece) -> io::Result<()> {
-        self.records += piece.sifted.records;
-        if let Some(first) = piece.sifted.skipped.first() {
-            let Call { run, writer, .. } = self.call;
-            let count = piece.sifted.skipped.len();
-            let line = piece.line_number(folder, first)?;
+    fn finish(&mut self, folder: &Dir, chunk: &JournalChunk) -> io::Result<()> {
+        self.records += chunk.batch.records;
+        if let Some(first) = chunk.batch.skipped.first() {
+            let WriterContext { run, writer, .. } = self.context;
+            let count = chunk.batch.skipped.len();
+            let line = chunk.line_number(folder, first)?;
             let mut text = format!(
                 "line {line} of {run}/{writer}/{} was not recorded: {}",
-                piece.name, first.why
+                chunk.name, first.reason
             );
             if count > 1 {
                 text.push_str(&format!(" (and {} more)", count - 1));
             }
-            tell(self.call.attempt, count, &text);
+            report_skipped(self.context.attempt, count, &text);
         }
         Ok(())
     }
 }
 
 /// Whose lines are sent, and by which way.
-struct Call<'a> {
+struct WriterContext<'a> {
     attempt: &'a Attempt,
-    transfer: &'a Transfer,
+    transfer: &'a TransferClient,
     run_folder: &'a Dir,
     run: &'a str,
     writer: &'a str,
 }
 
-impl Call<'_> {
+impl WriterContext<'_> {
     async fn send(&self, lines: Vec<u8>) -> Result<Appended, TransferError> {
         self.transfer
             .append(
@@ -202,21 +214,21 @@ impl Call<'_> {
     /// of each whose file the store never takes.
     async fn send_files(
         &self,
-        sifted: &mut Sifted,
+        batch: &mut RecordBatch,
         uploaded: &mut BTreeSet<String>,
     ) -> Result<(), TransferError> {
-        let lines = sifted.lines.split(|byte| *byte == b'\n');
-        let files: BTreeSet<String> = lines.flat_map(files_of).collect();
+        let lines = batch.lines.split(|byte| *byte == b'\n');
+        let files: BTreeSet<String> = lines.flat_map(referenced_files).collect();
         let fresh = files.difference(uploaded);
         let sends = fresh.map(|sha256| self.send_file(sha256.clone()));
         let sends: Vec<_> = sends.collect();
-        let mut sends = futures::stream::iter(sends).buffer_unordered(FILES_AT_ONCE);
+        let mut sends = futures::stream::iter(sends).buffer_unordered(MAX_CONCURRENT_UPLOADS);
         let mut stored = Vec::new();
         while let Some((sha256, sent)) = sends.next().await {
             match sent {
                 // Nobody writes into these again: bytes that do not have their hash never will.
-                Err(TransferError::Refused(why) | TransferError::Changed(why)) => {
-                    sifted.without(&sha256, &why);
+                Err(TransferError::Rejected(reason) | TransferError::HashMismatch(reason)) => {
+                    batch.mark_file_rejected(&sha256, &reason);
                 }
                 sent => {
                     stored.push(CheckpointFile {
@@ -229,7 +241,7 @@ impl Call<'_> {
             }
         }
         // Snapshots would fill the disk of a long run. They may go once a restarted agent would know that they are stored.
-        let mut snapshots = checkpoint_files(&sifted.lines);
+        let mut snapshots = checkpoint_files(&batch.lines);
         snapshots.retain(|file| uploaded.contains(&file.sha256));
         stored.extend_from_slice(&snapshots);
         if uploads::add(self.attempt, &stored).is_ok()
@@ -247,15 +259,15 @@ impl Call<'_> {
     async fn send_file(&self, sha256: String) -> (String, Result<u64, TransferError>) {
         let sent = match beneath::open(self.run_folder, &format!("files/{sha256}")) {
             Ok(file) => {
-                let size_bytes = file.metadata().map_or(0, |about| about.len());
+                let size_bytes = file.metadata().map_or(0, |metadata| metadata.len());
                 self.transfer
                     .put(sha256.clone(), file)
                     .await
                     .map(|()| size_bytes)
             }
-            Err(error) if is_passing(&error) => Err(error.into()),
+            Err(error) if is_transient(&error) => Err(error.into()),
             // The store may have that blob from somebody else: to name it is no right to read it.
-            Err(_) => Err(TransferError::Refused(
+            Err(_) => Err(TransferError::Rejected(
                 "the run has no such file".to_owned(),
             )),
         };
@@ -264,51 +276,51 @@ impl Call<'_> {
 
     /// Sends lines. Where the store, of another version perhaps, refuses what we think it answers, it
     /// is asked line by line, and a record stands for each that it never takes.
-    async fn append(&self, sifted: &mut Sifted) -> Result<Appended, TransferError> {
-        match self.send(sifted.lines.clone()).await {
-            Err(TransferError::Refused(_)) if sifted.records > 0 => {}
+    async fn append(&self, batch: &mut RecordBatch) -> Result<Appended, TransferError> {
+        match self.send(batch.lines.clone()).await {
+            Err(TransferError::Rejected(_)) if batch.records > 0 => {}
             other => return other,
         }
-        let mut all = Appended::default();
+        let mut combined = Appended::default();
         let mut skipped = Vec::new();
-        for (at, line) in sifted
+        for (at, line) in batch
             .lines
             .split_inclusive(|byte| *byte == b'\n')
             .enumerate()
         {
-            let mut answer = self.send(line.to_vec()).await;
-            if let Err(TransferError::Refused(why)) = &answer
+            let mut response = self.send(line.to_vec()).await;
+            if let Err(TransferError::Rejected(reason)) = &response
                 && let Some(sequence) = sequence_of(line)
             {
-                let record = format!("{}\n", lost(sequence, sequence, why));
-                skipped.push(Skipped {
-                    line: sifted.origin(at),
+                let record = format!("{}\n", lost_record(sequence, sequence, reason));
+                skipped.push(SkippedLine {
+                    line: batch.origin(at),
                     sequence: Some(sequence),
-                    why: why.clone(),
+                    reason: reason.clone(),
                 });
-                answer = self.send(record.into_bytes()).await;
+                response = self.send(record.into_bytes()).await;
             }
-            let answer = answer?;
-            all.watermark = all.watermark.max(answer.watermark);
-            all.results.extend(answer.results);
+            let response = response?;
+            combined.watermark = combined.watermark.max(response.watermark);
+            combined.results.extend(response.results);
         }
-        sifted.skipped.extend(skipped);
-        Ok(all)
+        batch.skipped.extend(skipped);
+        Ok(combined)
     }
 }
 
 /// Says what cannot be recorded where the run's owner and the node's operator look: in the run's log and
 /// in the agent's.
-pub(super) fn tell(attempt: &Attempt, count: usize, text: &str) {
+pub(super) fn report_skipped(attempt: &Attempt, count: usize, text: &str) {
     tracing::warn!(run = %attempt.key(), "{text}");
     metrics::counter!("agent_relay_skipped_total").increment(count as u64);
-    if let Err(error) = logs::note(&attempt.log(), text) {
+    if let Err(error) = logs::append_notice(&attempt.log(), text) {
         tracing::warn!(run = %attempt.key(), %error, "cannot say so in the run's log");
     }
 }
 
 /// Whether the machine lacks something for now, and the file may well be there.
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw_os_error);
     matches!(
         errno,
@@ -325,8 +337,8 @@ pub(super) fn is_empty(attempt: &Attempt) -> bool {
     runs.is_ok_and(|runs| runs.is_empty())
 }
 
-fn folders(of: &Dir) -> io::Result<Vec<String>> {
-    let mut names: Vec<String> = of
+fn folders(parent: &Dir) -> io::Result<Vec<String>> {
+    let mut names: Vec<String> = parent
         .entries()?
         .flatten()
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
@@ -336,8 +348,8 @@ fn folders(of: &Dir) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn is_nested(run: &str, own: &str) -> bool {
-    run.strip_prefix(own)
+fn is_nested(run: &str, own_run: &str) -> bool {
+    run.strip_prefix(own_run)
         .and_then(|rest| rest.strip_prefix('.'))
         .is_some_and(|rest| rest.len() == 8 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
@@ -352,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_the_grammar_are_sent() {
+    fn nested_run_requires_parent_id_and_hex_suffix() {
         assert!(is_nested("run-17.0a1b2c3d", "run-17"));
         assert!(!is_nested("run-171.0a1b2c3d", "run-17"));
         assert!(!is_nested("run-17.x", "run-17"));

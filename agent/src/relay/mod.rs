@@ -8,9 +8,9 @@ mod journal;
 
 use crate::checkpoints::FolderSaver;
 use crate::outputs::{self, Outputs};
-use crate::session::transfer::{Transfer, TransferError};
+use crate::session::transfer::{TransferClient, TransferError};
 use agent_core::Key;
-use agent_journal::lost;
+use agent_journal::lost_record;
 use agent_runtime::attempt::records::{self, RETIRED};
 use agent_runtime::attempt::{Attempt, logs, secrets, state};
 use futures::StreamExt;
@@ -29,18 +29,18 @@ use tokio::time::Instant;
 
 /// Attempts being sent at once: enough to hide the round trips, few enough to leave the node's cores to
 /// the workloads and the coordinator's to its runs.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_PASSES: usize = 8;
 /// A journal that is written steadily is sent this often.
-const PACE: Duration = Duration::from_millis(100);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 /// Between two questions about an attempt that the coordinator does not know.
-const UNKNOWN_PAUSE: Duration = Duration::from_secs(3600);
+const UNKNOWN_RUN_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
 /// Without inotify, and against what it may miss, a live journal is looked at this often.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Of one attempt so many folders are watched. The node has watches for all, and a workload could take them.
-const MOST_WATCHES: usize = 1024;
+const MAX_WATCHES_PER_ATTEMPT: usize = 1024;
 /// Beneath the spool: a run's folder, and a writer's in that.
-const DEEPEST_WATCH: usize = 2;
+const MAX_WATCH_DEPTH: usize = 2;
 /// The log is stored.
 const LOG_STORED: &str = "log.stored";
 
@@ -56,7 +56,7 @@ pub(crate) enum RelayCommand {
         /// Let go already.
         retired: bool,
         /// For checking its outputs. Absent: they are no longer known.
-        secrets: Option<secrets::Values>,
+        secrets: Option<secrets::SecretValues>,
     },
     /// The coordinator let go of it.
     Retired(Key),
@@ -83,36 +83,36 @@ struct Entry {
     /// A pass is under way.
     busy: bool,
     /// Something changed during the pass.
-    again: bool,
+    dirty: bool,
     due: Option<Instant>,
     failures: u32,
     watches: usize,
     /// Taken by a pass.
-    progress: Option<Progress>,
-    secrets: Option<secrets::Values>,
+    progress: Option<UploadState>,
+    secrets: Option<secrets::SecretValues>,
 }
 
 /// What one pass of an attempt leaves to the next.
 #[derive(Debug, Default)]
-struct Progress {
-    journal: journal::Progress,
+struct UploadState {
+    journal: journal::JournalProgress,
     saver: Option<FolderSaver>,
     outputs: Option<Outputs>,
 }
 
-struct Passed {
+struct PassResult {
     key: Key,
     ended: bool,
-    progress: Progress,
+    progress: UploadState,
     outcome: Result<u64, TransferError>,
 }
 
 struct Relay<E> {
-    transfer: Transfer,
+    transfer: TransferClient,
     events: mpsc::UnboundedSender<E>,
     entries: BTreeMap<Key, Entry>,
     due: BTreeSet<(Instant, Key)>,
-    passes: JoinSet<Passed>,
+    passes: JoinSet<PassResult>,
     watches: Option<Watches>,
     watched: HashMap<WatchDescriptor, (Key, PathBuf)>,
 }
@@ -121,7 +121,7 @@ type Changes = Option<EventStream<Vec<u8>>>;
 
 /// Runs until the supervisor drops its end.
 pub(crate) async fn run<E: From<RelayEvent> + Send + 'static>(
-    transfer: Transfer,
+    transfer: TransferClient,
     commands: mpsc::UnboundedReceiver<RelayCommand>,
     events: mpsc::UnboundedSender<E>,
 ) {
@@ -131,7 +131,7 @@ pub(crate) async fn run<E: From<RelayEvent> + Send + 'static>(
             inotify.into_event_stream(vec![0; 64 << 10]).ok(),
         ),
         Err(error) => {
-            tracing::warn!(%error, "no inotify: journals are looked at every {LOOK_AGAIN:?}");
+            tracing::warn!(%error, "no inotify: journals are looked at every {POLL_INTERVAL:?}");
             (None, None)
         }
     };
@@ -145,9 +145,9 @@ async fn serve<E: From<RelayEvent> + Send + 'static>(
 ) {
     let mut batch = Vec::new();
     loop {
-        relay.begin_passes();
+        relay.start_due_passes();
         let next = match relay.due.first() {
-            Some((at, _)) if relay.passes.len() < AT_ONCE => Some(*at),
+            Some((at, _)) if relay.passes.len() < MAX_CONCURRENT_PASSES => Some(*at),
             _ => None,
         };
         let timer = async {
@@ -167,17 +167,17 @@ async fn serve<E: From<RelayEvent> + Send + 'static>(
                 if count == 0 {
                     return;
                 }
-                let mut gone = Vec::new();
+                let mut to_remove = Vec::new();
                 for command in batch.drain(..) {
-                    relay.take(command, &mut gone);
+                    relay.handle_command(command, &mut to_remove);
                 }
-                remove(gone);
+                remove(to_remove);
             }
-            Some(passed) = relay.passes.join_next() => match passed {
-                Ok(passed) => {
-                    let mut gone = Vec::new();
-                    relay.passed(passed, &mut gone);
-                    remove(gone);
+            Some(result) = relay.passes.join_next() => match result {
+                Ok(result) => {
+                    let mut to_remove = Vec::new();
+                    relay.complete_pass(result, &mut to_remove);
+                    remove(to_remove);
                 }
                 // A pass that is not counted as ended would hold its attempt back for ever.
                 Err(error) => if let Ok(panic) = error.try_into_panic() {
@@ -185,7 +185,7 @@ async fn serve<E: From<RelayEvent> + Send + 'static>(
                 }
             },
             change = change => match change {
-                Some(Ok(event)) => relay.changed(&event.wd, event.mask, event.name.as_deref()),
+                Some(Ok(event)) => relay.handle_fs_event(&event.wd, event.mask, event.name.as_deref()),
                 Some(Err(error)) => tracing::warn!(%error, "inotify"),
                 None => changes = None,
             },
@@ -212,7 +212,11 @@ fn remove(folders: Vec<PathBuf>) {
 }
 
 impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
-    fn new(transfer: Transfer, events: mpsc::UnboundedSender<E>, watches: Option<Watches>) -> Self {
+    fn new(
+        transfer: TransferClient,
+        events: mpsc::UnboundedSender<E>,
+        watches: Option<Watches>,
+    ) -> Self {
         Self {
             transfer,
             events,
@@ -224,7 +228,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    fn take(&mut self, command: RelayCommand, gone: &mut Vec<PathBuf>) {
+    fn handle_command(&mut self, command: RelayCommand, to_remove: &mut Vec<PathBuf>) {
         match command {
             RelayCommand::Watch(attempt) => {
                 let key = attempt.key();
@@ -239,15 +243,15 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                         saver.watch(on_save);
                     }
                     Entry {
-                        progress: Some(Progress {
+                        progress: Some(UploadState {
                             saver,
-                            ..Progress::default()
+                            ..UploadState::default()
                         }),
                         ..Entry::new(attempt)
                     }
                 });
                 self.watch(key, &spool);
-                self.schedule(key, LOOK_AGAIN);
+                self.schedule(key, POLL_INTERVAL);
             }
             RelayCommand::Ended {
                 attempt,
@@ -265,11 +269,12 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                 let nothing_to_send = entry.attempt.assignment.workload.launch.is_default()
                     && !state::folder(&entry.attempt.folder).exists()
                     && journal::is_empty(&entry.attempt)
-                    && fs::metadata(entry.attempt.log()).map_or(true, |about| about.len() == 0);
+                    && fs::metadata(entry.attempt.log())
+                        .map_or(true, |metadata| metadata.len() == 0);
                 // Most short runs: nothing to send, nothing unpacked, nothing to wait for.
-                if nothing_to_send && !entry.busy && no_work(&entry.attempt) {
-                    self.drained(key);
-                    self.finish(key, gone);
+                if nothing_to_send && !entry.busy && remove_work_if_empty(&entry.attempt) {
+                    self.mark_drained(key);
+                    self.finish(key, to_remove);
                 } else {
                     self.schedule(key, Duration::ZERO);
                 }
@@ -278,10 +283,10 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                 if let Some(entry) = self.entries.get_mut(&key) {
                     entry.retired = true;
                     if !entry.drained {
-                        let _place = agent_host::crash_points::around("persist", RETIRED);
+                        let _crash_point = agent_host::crash_points::around("persist", RETIRED);
                         let _ = fs::write(entry.attempt.folder.join(RETIRED), b"");
                     }
-                    self.finish(key, gone);
+                    self.finish(key, to_remove);
                 }
             }
             RelayCommand::Reachable => {
@@ -307,7 +312,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
             return;
         }
         if entry.busy {
-            entry.again = true;
+            entry.dirty = true;
             return;
         }
         let at = Instant::now() + after;
@@ -321,9 +326,9 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         self.due.insert((at, key));
     }
 
-    fn begin_passes(&mut self) {
+    fn start_due_passes(&mut self) {
         let now = Instant::now();
-        while self.passes.len() < AT_ONCE
+        while self.passes.len() < MAX_CONCURRENT_PASSES
             && let Some((at, key)) = self.due.first().copied()
             && at <= now
         {
@@ -333,7 +338,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
             };
             entry.due = None;
             entry.busy = true;
-            entry.again = false;
+            entry.dirty = false;
             let attempt = Arc::clone(&entry.attempt);
             let progress = entry.progress.take().unwrap_or_default();
             let transfer = self.transfer.clone();
@@ -344,35 +349,39 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    fn passed(&mut self, passed: Passed, gone: &mut Vec<PathBuf>) {
-        let key = passed.key;
+    fn complete_pass(&mut self, result: PassResult, to_remove: &mut Vec<PathBuf>) {
+        let key = result.key;
         let Some(entry) = self.entries.get_mut(&key) else {
             return;
         };
         entry.busy = false;
-        let mut progress = passed.progress;
+        let mut progress = result.progress;
         if let Some(at_us) = progress.journal.take_checkpoint() {
             let saved = RelayEvent::Checkpointed { key, at_us };
             let _ = self.events.send(saved.into());
         }
         entry.progress = Some(progress);
         let mut all_stored = false;
-        let pause = match passed.outcome {
+        let delay = match result.outcome {
             Ok(sent) => {
                 metrics::counter!("agent_relay_records_total").increment(sent);
                 entry.failures = 0;
-                all_stored = passed.ended;
-                if entry.again { PACE } else { LOOK_AGAIN }
+                all_stored = result.ended;
+                if entry.dirty {
+                    FLUSH_INTERVAL
+                } else {
+                    POLL_INTERVAL
+                }
             }
-            Err(TransferError::Unknown(why)) => {
+            Err(TransferError::UnknownAttempt(reason)) => {
                 if entry.failures == 0 {
                     let folder = entry.attempt.folder.display();
-                    tracing::warn!(run = %key, %why, "journal and log stay in {folder}: the coordinator does not know the run");
+                    tracing::warn!(run = %key, %reason, "journal and log stay in {folder}: the coordinator does not know the run");
                     metrics::counter!("agent_relay_refused_total").increment(1);
                 }
                 // The next session asks again, perhaps of a coordinator that does.
                 entry.failures = entry.failures.saturating_add(1);
-                UNKNOWN_PAUSE
+                UNKNOWN_RUN_RETRY_INTERVAL
             }
             Err(error) => {
                 if entry.failures == 0 {
@@ -382,21 +391,21 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
                 BACKOFF.delay(entry.failures)
             }
         };
-        let ended_since = entry.ended && !passed.ended;
+        let ended_since = entry.ended && !result.ended;
         if all_stored {
             // Deleting gigabytes takes seconds, for which the next attempt should not wait.
             entry.busy = true;
             self.passes.spawn(remove_work(Arc::clone(&entry.attempt)));
-            self.drained(key);
+            self.mark_drained(key);
         } else if ended_since {
             self.schedule(key, Duration::ZERO);
         } else {
-            self.schedule(key, pause);
+            self.schedule(key, delay);
         }
-        self.finish(key, gone);
+        self.finish(key, to_remove);
     }
 
-    fn drained(&mut self, key: Key) {
+    fn mark_drained(&mut self, key: Key) {
         if let Some(entry) = self.entries.get_mut(&key)
             && !std::mem::replace(&mut entry.drained, true)
         {
@@ -405,7 +414,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
     }
 
     /// Lets go of what is both stored and retired.
-    fn finish(&mut self, key: Key, gone: &mut Vec<PathBuf>) {
+    fn finish(&mut self, key: Key, to_remove: &mut Vec<PathBuf>) {
         let done = self
             .entries
             .get(&key)
@@ -414,7 +423,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
             if let Some(due) = entry.due {
                 self.due.remove(&(due, key));
             }
-            gone.push(entry.attempt.folder.clone());
+            to_remove.push(entry.attempt.folder.clone());
         }
     }
 
@@ -423,9 +432,9 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         let (Some(watches), Some(entry)) = (&mut self.watches, self.entries.get_mut(&key)) else {
             return;
         };
-        let beneath = folder.strip_prefix(entry.attempt.spool());
-        let is_needed = beneath.is_ok_and(|path| path.components().count() <= DEEPEST_WATCH);
-        if !is_needed || entry.watches >= MOST_WATCHES {
+        let relative = folder.strip_prefix(entry.attempt.spool());
+        let is_needed = relative.is_ok_and(|path| path.components().count() <= MAX_WATCH_DEPTH);
+        if !is_needed || entry.watches >= MAX_WATCHES_PER_ATTEMPT {
             return;
         }
         let mask = WatchMask::CREATE | WatchMask::MODIFY;
@@ -445,7 +454,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         }
     }
 
-    fn changed(
+    fn handle_fs_event(
         &mut self,
         descriptor: &WatchDescriptor,
         mask: EventMask,
@@ -471,7 +480,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
         {
             self.watch(key, &folder.join(name));
         }
-        self.schedule(key, PACE);
+        self.schedule(key, FLUSH_INTERVAL);
     }
 }
 
@@ -483,7 +492,7 @@ impl Entry {
             retired: false,
             drained: false,
             busy: false,
-            again: false,
+            dirty: false,
             due: None,
             failures: 0,
             watches: 0,
@@ -494,7 +503,7 @@ impl Entry {
 }
 
 /// Removes the workload's folders if they are empty; false when there is more to remove.
-fn no_work(attempt: &Attempt) -> bool {
+fn remove_work_if_empty(attempt: &Attempt) -> bool {
     let is_gone = |folder: PathBuf| match fs::remove_dir(folder) {
         Ok(()) => true,
         Err(error) => error.kind() == io::ErrorKind::NotFound,
@@ -505,25 +514,25 @@ fn no_work(attempt: &Attempt) -> bool {
 }
 
 /// The last pass of an attempt, once everything is stored.
-async fn remove_work(attempt: Arc<Attempt>) -> Passed {
+async fn remove_work(attempt: Arc<Attempt>) -> PassResult {
     let folders = [attempt.work(), attempt.temporary()];
     let remove = move || folders.map(|folder| agent_host::beneath::remove_folder(&folder));
     let _ = tokio::task::spawn_blocking(remove).await;
-    Passed {
+    PassResult {
         key: attempt.key(),
         ended: false,
-        progress: Progress::default(),
+        progress: UploadState::default(),
         outcome: Ok(0),
     }
 }
 
 async fn pass(
     attempt: Arc<Attempt>,
-    mut progress: Progress,
+    mut progress: UploadState,
     ended: bool,
-    secrets: Option<secrets::Values>,
-    transfer: Transfer,
-) -> Passed {
+    secrets: Option<secrets::SecretValues>,
+    transfer: TransferClient,
+) -> PassResult {
     let outcome = async {
         // Before anything that needs the network: a restarted agent no longer has the secrets.
         if ended && progress.outputs.is_none() {
@@ -544,7 +553,7 @@ async fn pass(
         Ok(sent)
     }
     .await;
-    Passed {
+    PassResult {
         key: attempt.key(),
         ended,
         progress,
@@ -553,9 +562,9 @@ async fn pass(
 }
 
 /// Stores the log as an artifact of the run. Doing it twice gives the same record.
-async fn store_log(attempt: &Arc<Attempt>, transfer: &Transfer) -> Result<(), TransferError> {
+async fn store_log(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Result<(), TransferError> {
     let log = attempt.log();
-    if fs::metadata(&log).map_or(true, |about| about.len() == 0)
+    if fs::metadata(&log).map_or(true, |metadata| metadata.len() == 0)
         || attempt.folder.join(LOG_STORED).exists()
     {
         return Ok(());
@@ -569,14 +578,14 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &Transfer) -> Result<(), Tr
     let key = attempt.key();
     let record = match transfer.put(sha256.clone(), File::open(path)?).await {
         // A process that the workload left behind still writes to it: it is hashed anew.
-        Err(TransferError::Changed(why)) => {
+        Err(TransferError::HashMismatch(reason)) => {
             return Err(TransferError::Unavailable(format!(
-                "the log changed while it was stored: {why}"
+                "the log changed while it was stored: {reason}"
             )));
         }
-        Err(TransferError::Refused(why)) => {
-            journal::tell(attempt, 1, &format!("this log cannot be stored: {why}"));
-            lost(1, 1, &format!("the log was refused: {why}"))
+        Err(TransferError::Rejected(reason)) => {
+            journal::report_skipped(attempt, 1, &format!("this log cannot be stored: {reason}"));
+            lost_record(1, 1, &format!("the log was refused: {reason}"))
         }
         stored => {
             stored?;
@@ -600,7 +609,7 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &Transfer) -> Result<(), Tr
             line,
         )
         .await?;
-    let _place = agent_host::crash_points::around("persist", LOG_STORED);
+    let _crash_point = agent_host::crash_points::around("persist", LOG_STORED);
     fs::write(attempt.folder.join(LOG_STORED), b"")?;
     Ok(())
 }
@@ -608,7 +617,7 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &Transfer) -> Result<(), Tr
 /// The log as it is stored: itself, or with its cuts shown, in a file beside it.
 fn hash_log(folder: &Path) -> io::Result<(PathBuf, String, u64)> {
     let log = File::open(folder.join("log"))?;
-    let mut kept = match logs::cuts(folder).is_empty() {
+    let mut annotated = match logs::dropped_ranges(folder).is_empty() {
         false => Some(File::create(folder.join("log.kept"))?),
         true => None,
     };
@@ -620,25 +629,29 @@ fn hash_log(folder: &Path) -> io::Result<(PathBuf, String, u64)> {
         if content.is_empty() {
             break;
         }
-        if let Some(kept) = &mut kept {
-            kept.write_all(&content)?;
+        if let Some(annotated) = &mut annotated {
+            annotated.write_all(&content)?;
         }
         hasher.update(&content);
         size += content.len() as u64;
         offset = next;
     }
-    let name = if kept.is_some() { "log.kept" } else { "log" };
+    let name = if annotated.is_some() {
+        "log.kept"
+    } else {
+        "log"
+    };
     Ok((folder.join(name), hex::encode(hasher.finalize()), size))
 }
 
 /// The relay's loop with a pass that panics, for the test of what becomes of the process.
 #[cfg(test)]
-pub(crate) async fn panics_in_a_pass() {
+pub(crate) async fn run_with_panicking_pass() {
     let folder = std::env::temp_dir();
     let config = crate::config::AgentConfig::new("http://127.0.0.1:1", "t", "n", folder).unwrap();
-    let (events, _heard) = mpsc::unbounded_channel::<RelayEvent>();
+    let (events, _receiver) = mpsc::unbounded_channel::<RelayEvent>();
     let (_commands, waiting) = mpsc::unbounded_channel();
-    let mut relay = Relay::new(Transfer::new(&config).unwrap(), events, None);
+    let mut relay = Relay::new(TransferClient::new(&config).unwrap(), events, None);
     relay.passes.spawn(async { panic!("a defect") });
     serve(relay, waiting, None).await;
 }

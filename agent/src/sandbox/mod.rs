@@ -7,7 +7,7 @@
 //!    given nothing: what is in them can be used, and nothing new can be made directly in them.
 //!
 //! In either case the program can neither change its mounts nor look into processes that are not its own, through whose
-//! memory, environment and root it would reach the same files: Landlock forbids both, and root loses the [`POWERS`] by which
+//! memory, environment and root it would reach the same files: Landlock forbids both, and root loses the [`DROPPED_CAPABILITIES`] by which
 //! it could do so.
 //!
 //! Two things stay open. Names of files can be listed where Landlock works alone. And whoever listens on a socket of this
@@ -22,7 +22,7 @@ use landlock::{
     ABI, Access as _, AccessFs, BitFlags, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset,
     RulesetAttr, RulesetCreated, RulesetCreatedAttr, Scope,
 };
-use mounts::Step;
+use mounts::MountStep;
 use rustix::thread::{
     CapabilitySet, LinkNameSpaceType, UnshareFlags, move_into_link_name_space,
     remove_capability_from_bounding_set, unshare_unsafe,
@@ -40,31 +40,31 @@ use std::thread;
 
 /// What a process can use to keep programs to their rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Means {
+pub struct SandboxSupport {
     /// They can have mounts of their own.
     pub mounts: bool,
     /// The kernel has Landlock.
     pub landlock: bool,
 }
 
-impl Means {
+impl SandboxSupport {
     /// Of this process, by trying: its rights, the kernel and whatever shuts it in all have a say.
-    pub fn here() -> Self {
+    pub fn detect() -> Self {
         Self {
-            mounts: mounts::are_possible(),
-            landlock: handled(AccessFs::Refer.into(), Signals::ToAll).is_ok(),
+            mounts: mounts::is_supported(),
+            landlock: empty_ruleset(AccessFs::Refer.into(), SignalScope::Unrestricted).is_ok(),
         }
     }
 
     /// What runs without an image can do for lack of these.
-    pub fn lacks(self) -> Option<&'static str> {
-        let is_open = !self.mounts && !self.landlock;
-        is_open.then_some("can read the platform's own files, its tokens included")
+    pub fn limitation(self) -> Option<&'static str> {
+        let is_unconfined = !self.mounts && !self.landlock;
+        is_unconfined.then_some("can read the platform's own files, its tokens included")
     }
 
     /// What the record of a run says.
     pub(crate) fn enforcement(self) -> &'static str {
-        match self.lacks() {
+        match self.limitation() {
             None => "files: the platform's and other runs' are closed",
             Some(_) => "files: all that the agent's user may open (no Landlock here)",
         }
@@ -72,7 +72,7 @@ impl Means {
 }
 
 /// What root can do on a machine whatever its files allow. Only who has none of these is kept to the rules.
-const POWERS: [CapabilitySet; 9] = [
+const DROPPED_CAPABILITIES: [CapabilitySet; 9] = [
     CapabilitySet::SYS_ADMIN,
     CapabilitySet::SYS_PTRACE,
     CapabilitySet::PERFMON,
@@ -86,15 +86,15 @@ const POWERS: [CapabilitySet; 9] = [
 
 /// Whom a program may signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Signals {
+enum SignalScope {
     /// Whomever its user may.
-    ToAll,
+    Unrestricted,
     /// Itself and what it has started, from Linux 6.12 on.
-    ToItsOwn,
+    Descendants,
 }
 
 /// Landlock's rules about these kinds of access, which give none of them yet.
-fn handled(access: BitFlags<AccessFs>, signals: Signals) -> io::Result<RulesetCreated> {
+fn empty_ruleset(access: BitFlags<AccessFs>, signals: SignalScope) -> io::Result<RulesetCreated> {
     let rules = Ruleset::default()
         // Before Linux 5.19 nobody under such rules could move a file from one folder to another.
         .set_compatibility(CompatLevel::HardRequirement)
@@ -104,8 +104,8 @@ fn handled(access: BitFlags<AccessFs>, signals: Signals) -> io::Result<RulesetCr
         .handle_access(access)
         .map_err(io::Error::other)?;
     let rules = match signals {
-        Signals::ToAll => rules,
-        Signals::ToItsOwn => rules.scope(Scope::Signal).map_err(io::Error::other)?,
+        SignalScope::Unrestricted => rules,
+        SignalScope::Descendants => rules.scope(Scope::Signal).map_err(io::Error::other)?,
     };
     rules.create().map_err(io::Error::other)
 }
@@ -113,26 +113,26 @@ fn handled(access: BitFlags<AccessFs>, signals: Signals) -> io::Result<RulesetCr
 /// Landlock's part: all of it, or where mounts close what is closed the mounts' and other processes' protection alone.
 fn landlock(
     rules: &FileRules,
-    means: Means,
-    signals: Signals,
+    support: SandboxSupport,
+    signals: SignalScope,
 ) -> io::Result<Option<RulesetCreated>> {
-    if !means.landlock {
+    if !support.landlock {
         return Ok(None);
     }
-    let give = |ruleset: RulesetCreated, path: &Path, access: BitFlags<AccessFs>| {
+    let allow = |ruleset: RulesetCreated, path: &Path, access: BitFlags<AccessFs>| {
         let path = PathFd::new(path).map_err(io::Error::other)?;
         let rule = PathBeneath::new(path, access);
         ruleset.add_rule(rule).map_err(io::Error::other)
     };
-    if means.mounts {
-        let ruleset = handled(AccessFs::Refer.into(), signals)?;
-        return give(ruleset, Path::new("/"), AccessFs::Refer.into()).map(Some);
+    if support.mounts {
+        let ruleset = empty_ruleset(AccessFs::Refer.into(), signals)?;
+        return allow(ruleset, Path::new("/"), AccessFs::Refer.into()).map(Some);
     }
     // Listing stays free: who may not list the folder above a closed one finds nothing in it any more.
     let all = AccessFs::from_all(ABI::V3) & !AccessFs::ReadDir;
     let reading = AccessFs::ReadFile | AccessFs::Execute;
-    let of_a_file = reading | AccessFs::WriteFile | AccessFs::Truncate;
-    let mut ruleset = handled(all, signals)?;
+    let file_access = reading | AccessFs::WriteFile | AccessFs::Truncate;
+    let mut ruleset = empty_ruleset(all, signals)?;
     for (path, access) in rules.grants() {
         let access = match access {
             Access::Closed => continue,
@@ -142,11 +142,11 @@ fn landlock(
         let access = if path.is_dir() {
             access
         } else {
-            access & of_a_file
+            access & file_access
         };
         // One that has gone since needs none.
         if path.symlink_metadata().is_ok() {
-            ruleset = give(ruleset, &path, access)?;
+            ruleset = allow(ruleset, &path, access)?;
         }
     }
     Ok(Some(ruleset))
@@ -154,35 +154,39 @@ fn landlock(
 
 /// What a program is put into between fork and exec. All is made ready before: after the fork there may be system calls
 /// alone.
-pub(crate) struct Confinement {
-    sees: Sees,
+pub(crate) struct Sandbox {
+    namespace: MountNamespace,
     landlock: Option<RulesetCreated>,
     /// Where it starts: the folder that it comes from may be one that it no longer sees.
     folder: Option<CString>,
 }
 
 /// Whose mounts it has.
-enum Sees {
+enum MountNamespace {
     /// Those of whoever starts it.
-    TheSame,
-    Its(Vec<Step>),
+    Inherit,
+    Create(Vec<MountStep>),
     /// Those of another process.
-    Others(File),
+    Join(File),
 }
 
-impl Confinement {
+impl Sandbox {
     /// For a run that starts in this folder.
     ///
     /// # Errors
     ///
     /// The rules cannot be put into force on this machine.
-    pub(crate) fn of_run(rules: &FileRules, means: Means, folder: &Path) -> io::Result<Self> {
+    pub(crate) fn for_run(
+        rules: &FileRules,
+        support: SandboxSupport,
+        folder: &Path,
+    ) -> io::Result<Self> {
         Ok(Self {
-            sees: match means.mounts {
-                true => Sees::Its(mounts::steps(rules)?),
-                false => Sees::TheSame,
+            namespace: match support.mounts {
+                true => MountNamespace::Create(mounts::steps(rules)?),
+                false => MountNamespace::Inherit,
             },
-            landlock: landlock(rules, means, Signals::ToItsOwn)?,
+            landlock: landlock(rules, support, SignalScope::Descendants)?,
             folder: Some(CString::new(folder.as_os_str().as_bytes())?),
         })
     }
@@ -193,26 +197,29 @@ impl Confinement {
     /// # Errors
     ///
     /// They cannot be put into force, or the process has ended.
-    pub(crate) fn beside(process: u32, rules: Option<(&FileRules, Means)>) -> io::Result<Self> {
-        let mounts_of = |process: &str| format!("/proc/{process}/ns/mnt");
-        let its = mounts_of(&process.to_string());
-        let is_same = fs::read_link(&its)? == fs::read_link(mounts_of("self"))?;
+    pub(crate) fn for_exec(
+        process: u32,
+        rules: Option<(&FileRules, SandboxSupport)>,
+    ) -> io::Result<Self> {
+        let namespace_path = |process: &str| format!("/proc/{process}/ns/mnt");
+        let target = namespace_path(&process.to_string());
+        let is_same = fs::read_link(&target)? == fs::read_link(namespace_path("self"))?;
         // It may signal the run's processes, which are under rules of their own.
         let landlock = || match rules {
-            Some((rules, means)) => landlock(rules, means, Signals::ToAll),
+            Some((rules, support)) => landlock(rules, support, SignalScope::Unrestricted),
             None => Ok(None),
         };
         if is_same {
             return Ok(Self {
-                sees: Sees::TheSame,
+                namespace: MountNamespace::Inherit,
                 landlock: landlock()?,
                 folder: None,
             });
         }
-        let mounts = File::open(its)?;
+        let mounts = File::open(target)?;
         // Paths mean there what they mean to the run: an agent that is a service has a `/tmp` of its own.
         let landlock = thread::scope(|scope| {
-            let made = scope.spawn(|| {
+            let handle = scope.spawn(|| {
                 // SAFETY: this thread alone has another root from now on, and no other descriptors.
                 #[allow(
                     unsafe_code,
@@ -222,38 +229,38 @@ impl Confinement {
                 enter(&mounts)?;
                 landlock()
             });
-            made.join()
+            handle.join()
         });
         let panicked = |_| Err(io::Error::other("the rules could not be made"));
         Ok(Self {
             landlock: landlock.unwrap_or_else(panicked)?,
-            sees: Sees::Others(mounts),
+            namespace: MountNamespace::Join(mounts),
             folder: None,
         })
     }
 
     /// Has a command start within.
-    pub(crate) fn put_on(mut self, command: &mut Command) {
+    pub(crate) fn apply_to(mut self, command: &mut Command) {
         // SAFETY: between fork and exec `take_effect` makes system calls alone, with what was made ready before. It takes
         // no lock, and memory only to tell of an error that ends the child.
         #[allow(unsafe_code, reason = "it holds for the child alone")]
         unsafe {
-            command.pre_exec(move || self.take_effect());
+            command.pre_exec(move || self.enforce());
         }
     }
 
-    fn take_effect(&mut self) -> io::Result<()> {
-        match &mut self.sees {
-            Sees::TheSame => {}
-            Sees::Its(steps) => mounts::make(steps)?,
-            Sees::Others(mounts) => enter(mounts)?,
+    fn enforce(&mut self) -> io::Result<()> {
+        match &mut self.namespace {
+            MountNamespace::Inherit => {}
+            MountNamespace::Create(steps) => mounts::apply(steps)?,
+            MountNamespace::Join(mounts) => enter(mounts)?,
         }
         if let Some(folder) = &self.folder {
             rustix::process::chdir(folder.as_c_str())?;
         }
-        for power in POWERS {
+        for capability in DROPPED_CAPABILITIES {
             // Whoever may not give up any has none, or too few to matter: the service of a node.
-            let _ = remove_capability_from_bounding_set(power);
+            let _ = remove_capability_from_bounding_set(capability);
         }
         // Last, for it forbids what came before.
         let landlock = self.landlock.take().map(RulesetCreated::restrict_self);
@@ -275,13 +282,13 @@ mod tests {
     use platform_e2e::{preconditions, skip, skip_part};
     use std::process::Stdio;
 
-    struct Machine {
+    struct Fixture {
         folder: tempfile::TempDir,
         rules: FileRules,
     }
 
     /// Folders of the platform with a token, one run's own and another's, and a folder of the user's.
-    fn machine() -> Machine {
+    fn fixture() -> Fixture {
         let folder = tempfile::tempdir_in("/var/tmp").unwrap();
         let at = |path: &str| folder.path().join(path);
         for (path, text) in [
@@ -299,27 +306,27 @@ mod tests {
         rules.set(&at("user/link"), Access::Closed);
         rules.set(&at("home/runs/1"), Access::Open);
         rules.set(&at("home/sdk"), Access::ReadOnly);
-        Machine { folder, rules }
+        Fixture { folder, rules }
     }
 
     /// What a script says that runs under the rules, line by line.
-    fn said(machine: &Machine, means: Means, script: &str) -> Vec<String> {
-        let folder = machine.folder.path().join("home/runs/1");
+    fn run_sandboxed(fixture: &Fixture, support: SandboxSupport, script: &str) -> Vec<String> {
+        let folder = fixture.folder.path().join("home/runs/1");
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", script])
             .current_dir(&folder)
-            .env("M", machine.folder.path())
+            .env("M", fixture.folder.path())
             .stderr(Stdio::null());
-        let confinement = Confinement::of_run(&machine.rules, means, &folder).unwrap();
-        confinement.put_on(&mut command);
+        let sandbox = Sandbox::for_run(&fixture.rules, support, &folder).unwrap();
+        sandbox.apply_to(&mut command);
         let output = command.output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         text.lines().map(str::to_owned).collect()
     }
 
     #[test]
-    fn a_program_opens_its_own_files_and_the_users_and_none_of_the_platforms() {
+    fn sandbox_allows_own_files_and_denies_platform_files() {
         if !preconditions::has_landlock() {
             return skip("no Landlock");
         }
@@ -327,59 +334,66 @@ mod tests {
         if !can_mount {
             skip_part("the mount namespace case", "needs root");
         }
-        let here = Means::here();
-        assert_eq!((here.landlock, here.mounts), (true, can_mount));
-        let [landlock, mounts] = [false, true].map(|mounts| Means {
+        let detected = SandboxSupport::detect();
+        assert_eq!((detected.landlock, detected.mounts), (true, can_mount));
+        let [landlock, mounts] = [false, true].map(|mounts| SandboxSupport {
             mounts,
             landlock: !mounts,
         });
-        for means in [here, landlock, mounts] {
-            if means.mounts && !can_mount {
+        for support in [detected, landlock, mounts] {
+            if support.mounts && !can_mount {
                 continue;
             }
-            let machine = machine();
+            let fixture = fixture();
             let reads = "for file in $M/home/token $M/user/link/token ../../token /proc/$PPID/root$M/home/token \
                          $M/home/runs/2/file file $M/home/sdk/file $M/user/file; do
                          cat $file >/dev/null && echo yes || echo no; done
                          cat /proc/$PPID/environ | wc -c";
             let expected = [["no"; 5].as_slice(), &["yes", "yes", "yes", "0"]].concat();
-            assert_eq!(said(&machine, means, reads), expected, "{means:?}");
+            assert_eq!(
+                run_sandboxed(&fixture, support, reads),
+                expected,
+                "{support:?}"
+            );
             let writes = "for file in $M/home/new $M/home/token $M/home/sdk/new $M/home/sdk/file new $M/user/new; do
                           (echo x >>$file) && echo yes || echo no; done
                           mv new $M/user/moved && cat $M/user/moved; umount $M/home || echo no";
             let expected = ["no", "no", "no", "no", "yes", "yes", "x", "no"];
-            assert_eq!(said(&machine, means, writes), expected, "{means:?}");
-            let kept = machine.folder.path().join("home/token");
-            assert_eq!(fs::read_to_string(kept).unwrap(), "secret");
+            assert_eq!(
+                run_sandboxed(&fixture, support, writes),
+                expected,
+                "{support:?}"
+            );
+            let token = fixture.folder.path().join("home/token");
+            assert_eq!(fs::read_to_string(token).unwrap(), "secret");
         }
     }
 
     #[test]
-    fn a_program_beside_a_run_opens_what_the_run_does() {
+    fn exec_session_has_same_file_access_as_run() {
         if !preconditions::has_landlock() {
             return skip("no Landlock");
         }
-        let means = Means::here();
-        let machine = machine();
-        let folder = machine.folder.path().join("home/runs/1");
+        let support = SandboxSupport::detect();
+        let fixture = fixture();
+        let folder = fixture.folder.path().join("home/runs/1");
         let mut run = Command::new("cat");
         run.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let confinement = Confinement::of_run(&machine.rules, means, &folder).unwrap();
-        confinement.put_on(&mut run);
+        let sandbox = Sandbox::for_run(&fixture.rules, support, &folder).unwrap();
+        sandbox.apply_to(&mut run);
         let mut run = run.spawn().unwrap();
-        let mut beside = Command::new("/bin/sh");
-        beside
-            .args([
-                "-c",
-                "cat $M/home/runs/1/file; cat $M/home/token; kill $RUN",
-            ])
-            .env("M", machine.folder.path())
-            .env("RUN", run.id().to_string())
-            .stderr(Stdio::null());
-        let rules = Some((&machine.rules, means));
-        let confinement = Confinement::beside(run.id(), rules).unwrap();
-        confinement.put_on(&mut beside);
-        assert_eq!(beside.output().unwrap().stdout, b"own");
+        let mut exec = Command::new("/bin/sh");
+        exec.args([
+            "-c",
+            "cat $M/home/runs/1/file; cat $M/home/token; kill $RUN",
+        ])
+        .env("M", fixture.folder.path())
+        .env("RUN", run.id().to_string())
+        .stderr(Stdio::null());
+        let rules = Some((&fixture.rules, support));
+        let sandbox = Sandbox::for_exec(run.id(), rules).unwrap();
+        sandbox.apply_to(&mut exec);
+        assert_eq!(exec.output().unwrap().stdout, b"own");
         assert_eq!(run.wait().unwrap().code(), None, "it was signalled");
     }
 }

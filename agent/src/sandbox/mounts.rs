@@ -16,54 +16,59 @@ use std::path::Path;
 use std::thread;
 
 /// One folder or file to be hidden or shown, with all that its system calls need.
-pub(super) struct Step {
+pub(super) struct MountStep {
     path: CString,
     /// Absent: it is hidden.
-    shown: Option<Shown>,
+    bind: Option<BindMount>,
 }
 
-struct Shown {
+struct BindMount {
     /// Folders to be made first, in the empty one that hides its place.
     folders: Vec<CString>,
     /// A file cannot be mounted on a folder.
     is_file: bool,
     /// What its mount forbids from now on; absent: what it has forbidden before.
-    forbids: Option<MountFlags>,
+    remount_flags: Option<MountFlags>,
     /// Itself, from before anything is hidden.
     tree: Option<OwnedFd>,
 }
 
 /// What brings these rules about, in this order.
-pub(super) fn steps(rules: &FileRules) -> io::Result<Vec<Step>> {
-    let text = |path: &Path| CString::new(path.as_os_str().as_bytes());
-    let changes = rules.changes().into_iter();
+pub(super) fn steps(rules: &FileRules) -> io::Result<Vec<MountStep>> {
+    let to_c_string = |path: &Path| CString::new(path.as_os_str().as_bytes());
+    let changes = rules.effective_rules().into_iter();
     let steps = changes.map(|change| {
         if change.access == Access::Closed {
-            return Ok(Step {
-                path: text(change.path)?,
-                shown: None,
+            return Ok(MountStep {
+                path: to_c_string(change.path)?,
+                bind: None,
             });
         }
         let is_file = !change.path.is_dir();
         let hidden_in = change
-            .around
+            .enclosing
             .filter(|(_, access)| *access == Access::Closed);
         let folders = hidden_in.map_or_else(Vec::new, |(hidden, _)| {
-            let above = change.path.ancestors().skip(usize::from(is_file));
-            let mut folders: Vec<&Path> = above.take_while(|above| *above != hidden).collect();
+            let ancestor = change.path.ancestors().skip(usize::from(is_file));
+            let mut folders: Vec<&Path> = ancestor
+                .take_while(|ancestor| *ancestor != hidden)
+                .collect();
             folders.reverse();
             folders
         });
-        let forbids = match change.access {
-            Access::ReadOnly => Some(forbidden(change.path)? | MountFlags::RDONLY),
+        let remount_flags = match change.access {
+            Access::ReadOnly => Some(restrictions(change.path)? | MountFlags::RDONLY),
             Access::Open | Access::Closed => None,
         };
-        Ok(Step {
-            path: text(change.path)?,
-            shown: Some(Shown {
-                folders: folders.into_iter().map(text).collect::<Result<_, _>>()?,
+        Ok(MountStep {
+            path: to_c_string(change.path)?,
+            bind: Some(BindMount {
+                folders: folders
+                    .into_iter()
+                    .map(to_c_string)
+                    .collect::<Result<_, _>>()?,
                 is_file: is_file && hidden_in.is_some(),
-                forbids,
+                remount_flags,
                 tree: None,
             }),
         })
@@ -72,97 +77,99 @@ pub(super) fn steps(rules: &FileRules) -> io::Result<Vec<Step>> {
 }
 
 /// What the mount at this path forbids already: a remount that does not name it would allow it.
-fn forbidden(path: &Path) -> io::Result<MountFlags> {
-    let about = statvfs(path)?.f_flag;
+fn restrictions(path: &Path) -> io::Result<MountFlags> {
+    let current = statvfs(path)?.f_flag;
     let known = [
         (StatVfsMountFlags::NOSUID, MountFlags::NOSUID),
         (StatVfsMountFlags::NODEV, MountFlags::NODEV),
         (StatVfsMountFlags::NOEXEC, MountFlags::NOEXEC),
     ];
-    let forbidden = known.into_iter().filter(|(seen, _)| about.contains(*seen));
-    Ok(forbidden.map(|(_, flag)| flag).collect())
+    let restrictions = known
+        .into_iter()
+        .filter(|(seen, _)| current.contains(*seen));
+    Ok(restrictions.map(|(_, flag)| flag).collect())
 }
 
 /// Gives this process, which has one thread, mounts of its own, and changes them step by step. System calls alone.
-pub(super) fn make(steps: &mut [Step]) -> io::Result<()> {
-    own_mounts()?;
-    for Step { path, shown } in &mut *steps {
-        if let Some(shown) = shown {
-            shown.tree = Some(tree(path)?);
+pub(super) fn apply(steps: &mut [MountStep]) -> io::Result<()> {
+    unshare_mounts()?;
+    for MountStep { path, bind } in &mut *steps {
+        if let Some(bind) = bind {
+            bind.tree = Some(clone_tree(path)?);
         }
     }
-    for Step { path, shown } in &*steps {
-        let Some(shown) = shown else {
-            cover(path)?;
+    for MountStep { path, bind } in &*steps {
+        let Some(bind) = bind else {
+            mount_tmpfs(path)?;
             continue;
         };
-        for folder in &shown.folders {
+        for folder in &bind.folders {
             match mkdir(folder.as_c_str(), Mode::from_raw_mode(0o755)) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        if shown.is_file {
-            let made = OFlags::CREATE | OFlags::WRONLY | OFlags::CLOEXEC;
-            open(path.as_c_str(), made, Mode::from_raw_mode(0o644))?;
+        if bind.is_file {
+            let flags = OFlags::CREATE | OFlags::WRONLY | OFlags::CLOEXEC;
+            open(path.as_c_str(), flags, Mode::from_raw_mode(0o644))?;
         }
-        if let Some(tree) = &shown.tree {
-            let itself = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-            move_mount(tree, c"", CWD, path.as_c_str(), itself)?;
+        if let Some(tree) = &bind.tree {
+            let move_flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+            move_mount(tree, c"", CWD, path.as_c_str(), move_flags)?;
         }
-        if let Some(forbids) = shown.forbids {
-            mount_remount(path.as_c_str(), MountFlags::BIND | forbids, c"")?;
+        if let Some(remount_flags) = bind.remount_flags {
+            mount_remount(path.as_c_str(), MountFlags::BIND | remount_flags, c"")?;
         }
     }
     // What is written there would be lost without a word.
-    let hidden = steps.iter().filter(|step| step.shown.is_none());
-    for Step { path, .. } in hidden {
+    let hidden = steps.iter().filter(|step| step.bind.is_none());
+    for MountStep { path, .. } in hidden {
         let read_only = MountFlags::BIND | MountFlags::RDONLY;
-        mount_remount(path.as_c_str(), read_only | EMPTY, c"")?;
+        mount_remount(path.as_c_str(), read_only | TMPFS_FLAGS, c"")?;
     }
     Ok(())
 }
 
 /// What an empty folder in place of a hidden one forbids.
-const EMPTY: MountFlags = MountFlags::NOSUID.union(MountFlags::NODEV);
+const TMPFS_FLAGS: MountFlags = MountFlags::NOSUID.union(MountFlags::NODEV);
 
-fn cover(folder: &CStr) -> io::Result<()> {
-    mount(c"tmpfs", folder, c"tmpfs", EMPTY, c"mode=755")?;
+fn mount_tmpfs(folder: &CStr) -> io::Result<()> {
+    mount(c"tmpfs", folder, c"tmpfs", TMPFS_FLAGS, c"mode=755")?;
     Ok(())
 }
 
-fn tree(path: &CStr) -> io::Result<OwnedFd> {
-    let whole = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::AT_RECURSIVE;
+fn clone_tree(path: &CStr) -> io::Result<OwnedFd> {
+    let recursive = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::AT_RECURSIVE;
     Ok(open_tree(
         CWD,
         path,
-        whole | OpenTreeFlags::OPEN_TREE_CLOEXEC,
+        recursive | OpenTreeFlags::OPEN_TREE_CLOEXEC,
     )?)
 }
 
 /// From now on this thread sees what others mount, and they do not see what it does.
-fn own_mounts() -> io::Result<()> {
+fn unshare_mounts() -> io::Result<()> {
     // SAFETY: descriptors stay shared; this thread alone has other mounts and a root of its own.
     #[allow(
         unsafe_code,
         reason = "other flags would take descriptors from a thread"
     )]
     unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
-    let theirs_alone = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
-    mount_change(c"/", theirs_alone)?;
+    let propagation = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
+    mount_change(c"/", propagation)?;
     Ok(())
 }
 
 /// Whether this process may do all that.
-pub(super) fn are_possible() -> bool {
+pub(super) fn is_supported() -> bool {
     // They end with the thread.
-    let tried = thread::spawn(|| {
-        own_mounts()?;
-        let tree = tree(c"/")?;
-        cover(c"/tmp")?;
-        let itself = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-        move_mount(tree, c"", CWD, c"/tmp", itself)?;
+    let probe = thread::spawn(|| {
+        unshare_mounts()?;
+        let tree = clone_tree(c"/")?;
+        mount_tmpfs(c"/tmp")?;
+        let move_flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+        move_mount(tree, c"", CWD, c"/tmp", move_flags)?;
         Ok::<_, io::Error>(())
     });
-    tried.join().is_ok_and(|tried| tried.is_ok())
+    probe.join().is_ok_and(|probe| probe.is_ok())
 }

@@ -28,11 +28,11 @@ pub struct FileRules(BTreeMap<PathBuf, Access>);
 
 /// A rule that says something else than the one around it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Change<'a> {
+pub(super) struct EffectiveRule<'a> {
     pub(super) path: &'a Path,
     pub(super) access: Access,
     /// Where the rule around it stands, and what that says; absent: there is none, and all is open.
-    pub(super) around: Option<(&'a Path, Access)>,
+    pub(super) enclosing: Option<(&'a Path, Access)>,
 }
 
 impl FileRules {
@@ -48,22 +48,22 @@ impl FileRules {
     }
 
     /// The rules that count, each behind those for the folders around it.
-    pub(super) fn changes(&self) -> Vec<Change<'_>> {
-        let mut changes: Vec<Change<'_>> = Vec::new();
+    pub(super) fn effective_rules(&self) -> Vec<EffectiveRule<'_>> {
+        let mut changes: Vec<EffectiveRule<'_>> = Vec::new();
         // Paths are ordered part by part, so the last one that holds this path is the nearest.
         for (path, access) in &self.0 {
             let mut others = changes.iter().rev();
-            let around = others.find(|change| path.starts_with(change.path));
-            let around = around.map(|change| (change.path, change.access));
-            let is_changed = match around.map_or(Access::Open, |(_, access)| access) {
+            let enclosing = others.find(|rule| path.starts_with(rule.path));
+            let enclosing = enclosing.map(|rule| (rule.path, rule.access));
+            let is_changed = match enclosing.map_or(Access::Open, |(_, access)| access) {
                 Access::Open => *access == Access::Closed,
                 other => *access != other,
             };
             if is_changed {
-                changes.push(Change {
+                changes.push(EffectiveRule {
                     path,
                     access: *access,
-                    around,
+                    enclosing,
                 });
             }
         }
@@ -73,7 +73,7 @@ impl FileRules {
     /// What has to be given for the rules to hold, where nothing is given by itself and what is given to a folder holds
     /// for all that is in it.
     pub(super) fn grants(&self) -> Vec<(PathBuf, Access)> {
-        let mut changes = self.changes();
+        let mut changes = self.effective_rules();
         changes.retain(|one| one.access != Access::Closed || !one.path.starts_with(SHARED_MEMORY));
         let mut grants = Vec::new();
         grant(Path::new("/"), Access::Open, &changes, &mut grants);
@@ -81,8 +81,13 @@ impl FileRules {
     }
 }
 
-fn grant(path: &Path, access: Access, changes: &[Change<'_>], grants: &mut Vec<(PathBuf, Access)>) {
-    let is_within = |change: &Change<'_>| change.path != path && change.path.starts_with(path);
+fn grant(
+    path: &Path,
+    access: Access,
+    changes: &[EffectiveRule<'_>],
+    grants: &mut Vec<(PathBuf, Access)>,
+) {
+    let is_within = |rule: &EffectiveRule<'_>| rule.path != path && rule.path.starts_with(path);
     if !changes.iter().any(is_within) {
         if access != Access::Closed {
             grants.push((path.to_owned(), access));
@@ -95,8 +100,8 @@ fn grant(path: &Path, access: Access, changes: &[Change<'_>], grants: &mut Vec<(
             continue;
         }
         let path = entry.path();
-        let own = changes.iter().find(|change| change.path == path);
-        let access = own.map_or(access, |change| change.access);
+        let own = changes.iter().find(|rule| rule.path == path);
+        let access = own.map_or(access, |rule| rule.access);
         grant(&path, access, changes, grants);
     }
 }
@@ -106,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_rule_counts_and_what_is_closed_in_an_open_folder_stays_closed() {
+    fn nearest_rule_wins_and_redundant_rules_are_dropped() {
         let rules = [
             ("/home/ana", Access::Closed),
             ("/home/ana/.local", Access::ReadOnly),
@@ -119,10 +124,10 @@ mod tests {
         ];
         let rules = rules.map(|(path, access)| (PathBuf::from(path), access));
         let rules = FileRules(BTreeMap::from(rules));
-        let changes = rules.changes();
-        let changes = changes.iter().map(|change| {
-            let around = change.around.map(|(path, _)| path.display().to_string());
-            (change.path.to_str().unwrap(), around.unwrap_or_default())
+        let changes = rules.effective_rules();
+        let changes = changes.iter().map(|rule| {
+            let enclosing = rule.enclosing.map(|(path, _)| path.display().to_string());
+            (rule.path.to_str().unwrap(), enclosing.unwrap_or_default())
         });
         let expected = [
             ("/home/ana", ""),
@@ -130,7 +135,7 @@ mod tests {
             ("/home/ana/.local/platform", "/home/ana/.local"),
             ("/home/ana/.local/platform/run", "/home/ana/.local/platform"),
         ];
-        let expected = expected.map(|(path, around)| (path, around.to_owned()));
+        let expected = expected.map(|(path, enclosing)| (path, enclosing.to_owned()));
         assert_eq!(changes.collect::<Vec<_>>(), expected);
     }
 }

@@ -14,8 +14,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use platform_transport::{
-    Identity, Party, Stranger, Strangers, Subject, TransportError, connect_locally,
-    replica_of_name, was_left_unread,
+    Identity, Party, PreAuthGuard, PreAuthLimiter, Subject, TransportError, connect_unix_socket,
+    replica_from_sni, was_left_unread,
 };
 use std::collections::HashMap;
 use std::io;
@@ -33,11 +33,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Where gateways ask unless told otherwise: a company's firewall wants to know it.
-const USUAL_PORT: u16 = 7481;
+const DEFAULT_PORT: u16 = 7481;
 /// A gateway keeps some tens of connections to each replica.
-const MOST_CONNECTIONS: usize = 8_192;
+const MAX_CONNECTIONS: usize = 8_192;
 /// For so long a gateway that was known is let in without asking again: a revocation holds within a minute.
-const KNOWN_FOR: Duration = Duration::from_secs(30);
+const AUTH_CACHE_TTL: Duration = Duration::from_secs(30);
 /// Limit of each of the two phases of a shutdown. Together they stay below systemd's 90 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a connection stays open during a shutdown. Gateways reuse an idle connection for 3 s. Closing it
@@ -45,61 +45,61 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_IDLE_AFTER: Duration = Duration::from_secs(4);
 
 /// Whoever can say whether a gateway may still come in.
-pub(crate) trait Gatekeeper: Send + Sync + 'static {
+pub(crate) trait CredentialVerifier: Send + Sync + 'static {
     /// Whether the token behind this credential holds; nothing when nobody can say.
-    fn knows<'a>(&'a self, credential: &'a str) -> BoxFuture<'a, Option<bool>>;
+    fn is_valid<'a>(&'a self, credential: &'a str) -> BoxFuture<'a, Option<bool>>;
 }
 
 /// An open door.
-pub(crate) struct Door {
+pub(crate) struct ReplicaListener {
     listener: TcpListener,
     address: SocketAddr,
     acceptor: TlsAcceptor,
-    hall: Arc<Hall>,
+    handler: Arc<ConnectionHandler>,
 }
 
 /// What is behind it.
-struct Hall {
+struct ConnectionHandler {
     /// Folder of the attempts' folders.
     attempts: PathBuf,
-    gatekeeper: Arc<dyn Gatekeeper>,
-    known: Mutex<HashMap<String, Instant>>,
+    verifier: Arc<dyn CredentialVerifier>,
+    auth_cache: Mutex<HashMap<String, Instant>>,
 }
 
-impl Door {
+impl ReplicaListener {
     /// Opens at `address`, or else at the node's own.
     ///
     /// # Errors
     ///
     /// Nothing can listen there, or neither is known.
-    pub(crate) async fn open_at(
+    pub(crate) async fn bind(
         address: Option<SocketAddr>,
-        own: Option<IpAddr>,
+        node_address: Option<IpAddr>,
         identity: &Arc<Identity>,
         attempts: PathBuf,
-        gatekeeper: Arc<dyn Gatekeeper>,
+        verifier: Arc<dyn CredentialVerifier>,
     ) -> io::Result<Self> {
         let listener = match address {
             Some(address) => TcpListener::bind(address).await?,
             None => {
-                let own = own.ok_or(io::ErrorKind::AddrNotAvailable)?;
-                match TcpListener::bind((own, USUAL_PORT)).await {
+                let node_address = node_address.ok_or(io::ErrorKind::AddrNotAvailable)?;
+                match TcpListener::bind((node_address, DEFAULT_PORT)).await {
                     // Another agent of this machine has it.
                     Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                        TcpListener::bind((own, 0)).await?
+                        TcpListener::bind((node_address, 0)).await?
                     }
                     other => other?,
                 }
             }
         };
-        Self::at(listener, identity, attempts, gatekeeper).map_err(io::Error::other)
+        Self::from_listener(listener, identity, attempts, verifier).map_err(io::Error::other)
     }
 
-    fn at(
+    fn from_listener(
         listener: TcpListener,
         identity: &Arc<Identity>,
         attempts: PathBuf,
-        gatekeeper: Arc<dyn Gatekeeper>,
+        verifier: Arc<dyn CredentialVerifier>,
     ) -> Result<Self, TransportError> {
         let address = listener
             .local_addr()
@@ -108,10 +108,10 @@ impl Door {
             listener,
             address,
             acceptor: Arc::new(identity.server_config(None)?).into(),
-            hall: Arc::new(Hall {
+            handler: Arc::new(ConnectionHandler {
                 attempts,
-                gatekeeper,
-                known: Mutex::default(),
+                verifier,
+                auth_cache: Mutex::default(),
             }),
         })
     }
@@ -125,13 +125,15 @@ impl Door {
     ///
     /// 1. Every response closes its connection. New connections are accepted until the earlier ones have ended.
     /// 2. The port closes, and the last requests finish. Gateways use other replicas, or wait for the next agent.
-    pub(crate) async fn serve(self, stops: CancellationToken) {
-        let strangers = Strangers::of_this_process();
+    pub(crate) async fn serve(self, shutdown: CancellationToken) {
+        let unauthenticated = PreAuthLimiter::from_fd_limit();
         let mut earlier = self
-            .accept_until(stops.cancelled(), &strangers, &stops)
+            .accept_until(shutdown.cancelled(), &unauthenticated, &shutdown)
             .await;
         let drained = timeout(DRAIN_TIMEOUT, drain(&mut earlier));
-        let mut later = self.accept_until(drained, &strangers, &stops).await;
+        let mut later = self
+            .accept_until(drained, &unauthenticated, &shutdown)
+            .await;
         drop(self.listener);
         let all = futures::future::join(drain(&mut earlier), drain(&mut later));
         if timeout(DRAIN_TIMEOUT, all).await.is_err() {
@@ -143,22 +145,22 @@ impl Door {
     async fn accept_until(
         &self,
         end: impl Future,
-        strangers: &Arc<Strangers>,
-        stops: &CancellationToken,
+        unauthenticated: &Arc<PreAuthLimiter>,
+        shutdown: &CancellationToken,
     ) -> JoinSet<()> {
         let mut connections = JoinSet::new();
         let mut end = pin!(async { drop(end.await) });
         loop {
-            let has_room = connections.len() < MOST_CONNECTIONS;
+            let has_capacity = connections.len() < MAX_CONNECTIONS;
             tokio::select! {
                 () = &mut end => return connections,
                 Some(_) = connections.join_next() => {}
-                accepted = self.listener.accept(), if has_room => match accepted {
+                accepted = self.listener.accept(), if has_capacity => match accepted {
                     Ok((stream, _)) => {
-                        let (acceptor, hall) = (self.acceptor.clone(), Arc::clone(&self.hall));
-                        let (stops, standing) = (stops.clone(), strangers.admit());
+                        let (acceptor, handler) = (self.acceptor.clone(), Arc::clone(&self.handler));
+                        let (shutdown, permit) = (shutdown.clone(), unauthenticated.admit());
                         connections.spawn(async move {
-                            if let Err(error) = hall.admit(stream, &acceptor, standing, stops).await {
+                            if let Err(error) = handler.serve_connection(stream, &acceptor, permit, shutdown).await {
                                 tracing::debug!(%error, "a gateway was not let in, or left early");
                             }
                         });
@@ -178,42 +180,43 @@ async fn drain(connections: &mut JoinSet<()>) {
     while connections.join_next().await.is_some() {}
 }
 
-impl Hall {
-    async fn admit(
+impl ConnectionHandler {
+    async fn serve_connection(
         &self,
         stream: TcpStream,
         acceptor: &TlsAcceptor,
-        standing: Arc<Stranger>,
-        stops: CancellationToken,
+        permit: Arc<PreAuthGuard>,
+        shutdown: CancellationToken,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let stream = tokio::select! {
-            shaken = acceptor.accept(stream) => shaken?,
-            () = Arc::clone(&standing).has_to_leave() => return Err(io::ErrorKind::TimedOut.into()),
+            accepted = acceptor.accept(stream) => accepted?,
+            () = Arc::clone(&permit).evicted() => return Err(io::ErrorKind::TimedOut.into()),
         };
-        let (credential, replica) = asked(stream.get_ref().1).ok_or_else(refused)?;
-        if !self.knows(credential).await {
-            return Err(refused());
+        let (credential, replica) =
+            peer_and_replica(stream.get_ref().1).ok_or_else(permission_denied)?;
+        if !self.is_valid(credential).await {
+            return Err(permission_denied());
         }
-        standing.is_known_now();
-        let line = Line {
+        permit.mark_authenticated();
+        let upstream = ReplicaProxy {
             socket: socket::path(&self.attempts.join(replica.to_string())),
             sender: tokio::sync::Mutex::default(),
         };
         let served = http1::Builder::new().serve_connection(
             TokioIo::new(stream),
             service_fn(|request| async {
-                let mut answer = line.ask(request).await?;
-                if stops.is_cancelled() {
+                let mut response = upstream.forward(request).await?;
+                if shutdown.is_cancelled() {
                     let close = HeaderValue::from_static("close");
-                    answer.headers_mut().insert(header::CONNECTION, close);
+                    response.headers_mut().insert(header::CONNECTION, close);
                 }
-                Ok::<_, io::Error>(answer)
+                Ok::<_, io::Error>(response)
             }),
         );
         let mut served = pin!(served);
         let stopped = async {
-            stops.cancelled().await;
+            shutdown.cancelled().await;
             tokio::time::sleep(CLOSE_IDLE_AFTER).await;
         };
         let ended = tokio::select! {
@@ -226,21 +229,25 @@ impl Hall {
         ended.map_err(io::Error::other)
     }
 
-    async fn knows(&self, credential: String) -> bool {
-        let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_fresh = known()
+    async fn is_valid(&self, credential: String) -> bool {
+        let auth_cache = || {
+            self.auth_cache
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let is_fresh = auth_cache()
             .get(&credential)
-            .is_some_and(|since| since.elapsed() < KNOWN_FOR);
+            .is_some_and(|since| since.elapsed() < AUTH_CACHE_TTL);
         if is_fresh {
             return true;
         }
-        match self.gatekeeper.knows(&credential).await {
+        match self.verifier.is_valid(&credential).await {
             Some(true) => {
-                known().insert(credential, Instant::now());
+                auth_cache().insert(credential, Instant::now());
                 true
             }
             Some(false) => {
-                known().remove(&credential);
+                auth_cache().remove(&credential);
                 false
             }
             // The certificate was good, and served models go on while no coordinator answers.
@@ -250,67 +257,67 @@ impl Hall {
 }
 
 /// Which gateway asks, and for which replica.
-fn asked(session: &ServerConnection) -> Option<(String, Key)> {
+fn peer_and_replica(session: &ServerConnection) -> Option<(String, Key)> {
     let certificate = session.peer_certificates()?.first()?;
     let Subject {
         party: Party::Gateway(_),
         credential,
-    } = Subject::of_certificate(certificate)?
+    } = Subject::from_certificate(certificate)?
     else {
         return None;
     };
-    let replica = replica_of_name(session.server_name()?)?.parse().ok()?;
+    let replica = replica_from_sni(session.server_name()?)?.parse().ok()?;
     Some((credential, replica))
 }
 
-fn refused() -> io::Error {
+fn permission_denied() -> io::Error {
     io::Error::new(
         io::ErrorKind::PermissionDenied,
         "it is no gateway of this cluster, or asks for no replica",
     )
 }
 
-type Answer = Response<Either<Incoming, Empty<Bytes>>>;
+type ProxyResponse = Response<Either<Incoming, Empty<Bytes>>>;
 
 /// One gateway's connection to one replica.
-struct Line {
+struct ReplicaProxy {
     socket: PathBuf,
-    sender: tokio::sync::Mutex<Option<Open>>,
+    sender: tokio::sync::Mutex<Option<ReplicaConnection>>,
 }
 
-struct Open {
+struct ReplicaConnection {
     sender: SendRequest<Incoming>,
     _connection: AbortOnDropHandle<()>,
 }
 
-impl Line {
+impl ReplicaProxy {
     /// Passes a request on. One that the replica surely has not begun is answered as a replica that has too much to
     /// do would; after any other failure the connection breaks off, as the replica's own did.
-    async fn ask(&self, mut request: Request<Incoming>) -> io::Result<Answer> {
+    async fn forward(&self, mut request: Request<Incoming>) -> io::Result<ProxyResponse> {
         let mut open = self.sender.lock().await;
         loop {
-            let (mut line, is_used) = match open.take() {
-                Some(line) => (line, true),
+            let (mut upstream, is_reused) = match open.take() {
+                Some(upstream) => (upstream, true),
                 None => match self.open().await {
-                    Ok(line) => (line, false),
-                    Err(_) => return Ok(not_begun()),
+                    Ok(upstream) => (upstream, false),
+                    Err(_) => return Ok(retryable_response()),
                 },
             };
-            let mut failure = match line.sender.try_send_request(request).await {
-                Ok(answer) => {
-                    *open = Some(line);
-                    return Ok(answer.map(Either::Left));
+            let mut failure = match upstream.sender.try_send_request(request).await {
+                Ok(response) => {
+                    *open = Some(upstream);
+                    return Ok(response.map(Either::Left));
                 }
                 Err(failure) => failure,
             };
             match failure.take_message() {
                 // It had closed meanwhile.
-                Some(unsent) if is_used => request = unsent,
-                Some(_) => return Ok(not_begun()),
+                Some(unsent) if is_reused => request = unsent,
+                Some(_) => return Ok(retryable_response()),
                 None => {
                     let error = failure.into_error();
                     if was_left_unread(&error) {
-                        return Ok(not_begun());
+                        return Ok(retryable_response());
                     }
                     return Err(io::Error::other(error));
                 }
@@ -318,63 +325,63 @@ impl Line {
         }
     }
 
-    async fn open(&self) -> io::Result<Open> {
-        let stream = TokioIo::new(connect_locally(&self.socket).await?);
+    async fn open(&self) -> io::Result<ReplicaConnection> {
+        let stream = TokioIo::new(connect_unix_socket(&self.socket).await?);
         let (sender, connection) = handshake(stream).await.map_err(io::Error::other)?;
         let connection = tokio::spawn(async move {
             // Whoever waits for an answer hears of its end.
             let _ = connection.await;
         });
-        Ok(Open {
+        Ok(ReplicaConnection {
             sender,
             _connection: AbortOnDropHandle::new(connection),
         })
     }
 }
 
-fn not_begun() -> Answer {
-    let mut answer = Response::new(Either::Right(Empty::new()));
-    *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+fn retryable_response() -> ProxyResponse {
+    let mut response = Response::new(Either::Right(Empty::new()));
+    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     let now = HeaderValue::from_static("0");
-    answer.headers_mut().insert(header::RETRY_AFTER, now);
-    answer
+    response.headers_mut().insert(header::RETRY_AFTER, now);
+    response
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use http_body_util::{BodyExt as _, Full};
-    use platform_transport::{Authority, replica_config, replica_name};
+    use platform_transport::{CertificateAuthority, replica_config, replica_name};
     use std::time::SystemTime;
     use tokio::io::AsyncReadExt as _;
     use tokio::net::UnixListener;
     use tokio_rustls::TlsConnector;
 
-    struct Known(&'static str);
+    struct FixedVerifier(&'static str);
 
-    impl Gatekeeper for Known {
-        fn knows<'a>(&'a self, credential: &'a str) -> BoxFuture<'a, Option<bool>> {
+    impl CredentialVerifier for FixedVerifier {
+        fn is_valid<'a>(&'a self, credential: &'a str) -> BoxFuture<'a, Option<bool>> {
             Box::pin(async move { Some(credential == self.0) })
         }
     }
 
-    fn identity(authority: &Authority, party: Party, credential: &str) -> Arc<Identity> {
-        let request = platform_transport::Request::new().unwrap();
+    fn identity(authority: &CertificateAuthority, party: Party, credential: &str) -> Arc<Identity> {
+        let request = platform_transport::SigningRequest::new().unwrap();
         let subject = Subject {
             party,
             credential: credential.to_owned(),
         };
-        let certified = authority.certify(&request.request_pem, &subject, &[], SystemTime::now());
+        let certified = authority.issue(&request.request_pem, &subject, &[], SystemTime::now());
         let certificate = authority.certificate_pem();
         Identity::new(certificate, &certified.unwrap(), &request.key_pem).unwrap()
     }
 
     /// A node with the sockets of two replicas: `run-1-1-0` answers, `run-2-1-0` closes without having read.
     struct Node {
-        authority: Authority,
+        authority: CertificateAuthority,
         address: SocketAddr,
         _folder: tempfile::TempDir,
-        stops: CancellationToken,
+        shutdown: CancellationToken,
         serving: tokio::task::JoinHandle<()>,
     }
 
@@ -384,49 +391,55 @@ mod tests {
             let socket = |replica: &str| {
                 let attempt = folder.path().join(replica);
                 std::fs::create_dir(&attempt).unwrap();
-                socket::make(&attempt).unwrap();
+                socket::create_folder(&attempt).unwrap();
                 UnixListener::bind(socket::path(&attempt)).unwrap()
             };
-            let (answers, deaf) = (socket("run-1-1-0"), socket("run-2-1-0"));
+            let (echoing, closing) = (socket("run-1-1-0"), socket("run-2-1-0"));
             tokio::spawn(async move {
                 loop {
-                    let (stream, _) = answers.accept().await.unwrap();
-                    let answer = service_fn(|request: Request<Incoming>| async {
+                    let (stream, _) = echoing.accept().await.unwrap();
+                    let response = service_fn(|request: Request<Incoming>| async {
                         Ok::<_, hyper::Error>(Response::new(request.into_body()))
                     });
                     let served =
-                        http1::Builder::new().serve_connection(TokioIo::new(stream), answer);
+                        http1::Builder::new().serve_connection(TokioIo::new(stream), response);
                     tokio::spawn(served);
                 }
             });
             tokio::spawn(async move {
                 loop {
-                    let (mut stream, _) = deaf.accept().await.unwrap();
+                    let (mut stream, _) = closing.accept().await.unwrap();
                     stream.read_u8().await.unwrap();
                 }
             });
-            let authority = Authority::new(SystemTime::now()).unwrap();
+            let authority = CertificateAuthority::new(SystemTime::now()).unwrap();
             let agent = identity(&authority, Party::Agent("node-1".to_owned()), "c1");
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let attempts = folder.path().to_owned();
-            let door = Door::at(listener, &agent, attempts, Arc::new(Known("token-1"))).unwrap();
-            let (address, stops) = (door.address(), CancellationToken::new());
+            let server = ReplicaListener::from_listener(
+                listener,
+                &agent,
+                attempts,
+                Arc::new(FixedVerifier("token-1")),
+            )
+            .unwrap();
+            let (address, shutdown) = (server.address(), CancellationToken::new());
             Self {
                 authority,
                 address,
                 _folder: folder,
-                serving: tokio::spawn(door.serve(stops.clone())),
-                stops,
+                serving: tokio::spawn(server.serve(shutdown.clone())),
+                shutdown,
             }
         }
 
         async fn connect(
             &self,
-            who: &Arc<Identity>,
+            client: &Arc<Identity>,
             node: &str,
             replica: &str,
         ) -> Option<SendRequest<Full<Bytes>>> {
-            let tls = TlsConnector::from(Arc::new(replica_config(who, node).unwrap()));
+            let tls = TlsConnector::from(Arc::new(replica_config(client, node).unwrap()));
             let stream = TcpStream::connect(self.address).await.ok()?;
             let stream = tls
                 .connect(replica_name(replica).unwrap(), stream)
@@ -438,27 +451,27 @@ mod tests {
         }
 
         /// Asks as this party; `None` when nothing is answered.
-        async fn ask(
+        async fn request(
             &self,
-            who: &Arc<Identity>,
+            client: &Arc<Identity>,
             node: &str,
             replica: &str,
         ) -> Option<(u16, Bytes)> {
-            let mut sender = self.connect(who, node, replica).await?;
+            let mut sender = self.connect(client, node, replica).await?;
             let request = Request::new(Full::new(Bytes::from_static(b"rows")));
-            let answer = sender.send_request(request).await.ok()?;
-            let status = answer.status().as_u16();
-            let asks_elsewhere = answer.headers().contains_key(header::RETRY_AFTER);
-            assert_eq!(asks_elsewhere, status == 503);
+            let response = sender.send_request(request).await.ok()?;
+            let status = response.status().as_u16();
+            let has_retry_after = response.headers().contains_key(header::RETRY_AFTER);
+            assert_eq!(has_retry_after, status == 503);
             Some((
                 status,
-                answer.into_body().collect().await.unwrap().to_bytes(),
+                response.into_body().collect().await.unwrap().to_bytes(),
             ))
         }
     }
 
     #[tokio::test]
-    async fn a_shutdown_answers_on_an_idle_connection_before_it_closes_it() {
+    async fn shutdown_serves_idle_connection_before_closing_it() {
         let node = Node::start().await;
         let gateway = identity(
             &node.authority,
@@ -466,43 +479,43 @@ mod tests {
             "token-1",
         );
         let mut idle = node.connect(&gateway, "node-1", "run-1-1-0").await.unwrap();
-        node.stops.cancel();
-        let on_a_new_one = node.ask(&gateway, "node-1", "run-1-1-0").await;
-        assert_eq!(on_a_new_one, Some((200, Bytes::from_static(b"rows"))));
-        let answer = idle.send_request(Request::default()).await.unwrap();
-        assert_eq!(answer.status(), StatusCode::OK);
-        assert_eq!(answer.headers()[header::CONNECTION], "close");
+        node.shutdown.cancel();
+        let on_new_connection = node.request(&gateway, "node-1", "run-1-1-0").await;
+        assert_eq!(on_new_connection, Some((200, Bytes::from_static(b"rows"))));
+        let response = idle.send_request(Request::default()).await.unwrap();
+        assert_eq!(response.status(), StatusCode::OK);
+        assert_eq!(response.headers()[header::CONNECTION], "close");
         node.serving.await.unwrap();
     }
 
     #[tokio::test]
-    async fn a_gateway_reaches_the_replica_that_it_names_and_nobody_else_reaches_any() {
+    async fn only_authorized_gateways_reach_the_named_replica() {
         let mut node = Node::start().await;
         let party = |party, credential| identity(&node.authority, party, credential);
         let gateway = party(Party::Gateway("gateway-1".to_owned()), "token-1");
         let rows = Some((200, Bytes::from_static(b"rows")));
-        assert_eq!(node.ask(&gateway, "node-1", "run-1-1-0").await, rows);
-        let refused = Some((503, Bytes::new()));
-        for not_begun in ["run-2-1-0", "run-3-1-0"] {
-            assert_eq!(node.ask(&gateway, "node-1", not_begun).await, refused);
+        assert_eq!(node.request(&gateway, "node-1", "run-1-1-0").await, rows);
+        let unavailable = Some((503, Bytes::new()));
+        for replica in ["run-2-1-0", "run-3-1-0"] {
+            assert_eq!(node.request(&gateway, "node-1", replica).await, unavailable);
         }
-        assert_eq!(node.ask(&gateway, "node-2", "run-1-1-0").await, None);
-        assert_eq!(node.ask(&gateway, "node-1", "run-01-1-0").await, None);
-        let strangers = [
+        assert_eq!(node.request(&gateway, "node-2", "run-1-1-0").await, None);
+        assert_eq!(node.request(&gateway, "node-1", "run-01-1-0").await, None);
+        let unauthenticated = [
             party(Party::Gateway("gateway-1".to_owned()), "revoked"),
             party(Party::Agent("node-1".to_owned()), "token-1"),
             party(Party::Coordinator(1), "token-1"),
             identity(
-                &Authority::new(SystemTime::now()).unwrap(),
+                &CertificateAuthority::new(SystemTime::now()).unwrap(),
                 Party::Gateway("gateway-1".to_owned()),
                 "token-1",
             ),
         ];
-        for stranger in &strangers {
-            assert_eq!(node.ask(stranger, "node-1", "run-1-1-0").await, None);
+        for client in &unauthenticated {
+            assert_eq!(node.request(client, "node-1", "run-1-1-0").await, None);
         }
-        node.stops.cancel();
+        node.shutdown.cancel();
         (&mut node.serving).await.unwrap();
-        assert_eq!(node.ask(&gateway, "node-1", "run-1-1-0").await, None);
+        assert_eq!(node.request(&gateway, "node-1", "run-1-1-0").await, None);
     }
 }

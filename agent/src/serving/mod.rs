@@ -18,20 +18,20 @@ use tokio::time::Instant;
 /// Where the Open Inference Protocol has it answer 200 while it may be asked.
 const READY_PATH: &str = "/v2/health/ready";
 /// Between two asks of one that is ready.
-const PAUSE: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// At first one that is not ready is asked this often: a deployment waits for it.
-const QUICK_PAUSE: Duration = Duration::from_millis(50);
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Past this without an answer, an ask has failed.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// So many asks in a row must fail before one that was ready is not: each may meet a moment at which it is
 /// busy, and to take away the only replica is worse than to keep a slow one for some seconds.
-const MOST_FAILURES: u32 = 3;
+const FAILURE_THRESHOLD: u32 = 3;
 /// In an attempt's folder: it was ready when it was last asked.
-const READY: &str = "ready";
+const READY_FILE: &str = "ready";
 
 /// Where a workload that serves answers from now on; nowhere when empty.
 #[derive(Debug)]
-pub(crate) struct Answers {
+pub(crate) struct EndpointUpdate {
     pub(crate) key: Key,
     pub(crate) endpoint: String,
 }
@@ -44,24 +44,28 @@ pub(crate) struct Replica {
     socket: PathBuf,
     /// How it is told where it answers.
     endpoint: String,
-    standing: Standing,
+    readiness: Readiness,
 }
 
 impl Replica {
     /// The one of this attempt as it was last found, also by an agent before us; none when it does not serve. Others
     /// reach it by this node's door, if there is one.
-    pub(crate) fn of(attempt: &Attempt, node: &str, door: Option<SocketAddr>) -> Option<Self> {
+    pub(crate) fn from_attempt(
+        attempt: &Attempt,
+        node: &str,
+        listener: Option<SocketAddr>,
+    ) -> Option<Self> {
         let (key, socket) = (attempt.key(), attempt.socket()?);
         Some(Self {
             key,
             folder: attempt.folder.clone(),
-            endpoint: match door {
+            endpoint: match listener {
                 Some(address) => format!("tls:{address}/{node}/{key}"),
                 None => format!("unix:{}", socket.display()),
             },
             socket,
-            standing: Standing {
-                is_ready: attempt.folder.join(READY).exists(),
+            readiness: Readiness {
+                is_ready: attempt.folder.join(READY_FILE).exists(),
                 failures: 0,
             },
         })
@@ -69,7 +73,7 @@ impl Replica {
 
     /// Where it is to be asked; empty while it is not ready.
     pub(crate) fn endpoint(&self) -> String {
-        if self.standing.is_ready {
+        if self.readiness.is_ready {
             self.endpoint.clone()
         } else {
             String::new()
@@ -77,59 +81,63 @@ impl Replica {
     }
 
     /// Asks until it is dropped, and tells of every change.
-    pub(crate) async fn watch<E: From<Answers>>(mut self, events: mpsc::UnboundedSender<E>) {
+    pub(crate) async fn watch<E: From<EndpointUpdate>>(mut self, events: mpsc::UnboundedSender<E>) {
         let mut since = Instant::now();
         loop {
-            let answer = tokio::time::timeout(ANSWER_WITHIN, ask(&self.socket)).await;
-            let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-            let before = self.standing;
-            self.standing = before.after(answer.is_ok());
-            if self.standing.is_ready != before.is_ready {
+            let result = tokio::time::timeout(PROBE_TIMEOUT, predict(&self.socket)).await;
+            let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            let before = self.readiness;
+            self.readiness = before.after_probe(result.is_ok());
+            if self.readiness.is_ready != before.is_ready {
                 since = Instant::now();
-                self.tell(answer.err(), &events);
+                self.publish_readiness(result.err(), &events);
             }
-            tokio::time::sleep(self.standing.pause(since.elapsed())).await;
+            tokio::time::sleep(self.readiness.probe_delay(since.elapsed())).await;
         }
     }
 
-    fn tell<E: From<Answers>>(&self, error: Option<io::Error>, events: &mpsc::UnboundedSender<E>) {
+    fn publish_readiness<E: From<EndpointUpdate>>(
+        &self,
+        error: Option<io::Error>,
+        events: &mpsc::UnboundedSender<E>,
+    ) {
         match error {
             None => tracing::info!(run = %self.key, "ready to serve"),
             Some(error) => tracing::warn!(run = %self.key, %error, "no longer ready to serve"),
         }
-        let ready = self.folder.join(READY);
-        let _place = agent_host::crash_points::around("persist", READY);
-        let kept = if self.standing.is_ready {
+        let ready = self.folder.join(READY_FILE);
+        let _crash_point = agent_host::crash_points::around("persist", READY_FILE);
+        let persisted = if self.readiness.is_ready {
             fs::write(ready, b"")
         } else {
             fs::remove_file(ready)
         };
-        if let Err(error) = kept {
+        if let Err(error) = persisted {
             // The next agent is wrong for as long as it takes to ask.
             tracing::warn!(run = %self.key, %error, "cannot keep on disk whether it is ready");
         }
-        let answers = Answers {
+        let update = EndpointUpdate {
             key: self.key,
             endpoint: self.endpoint(),
         };
         // The supervisor is gone only when the agent ends; nobody is left to tell.
-        let _ = events.send(answers.into());
+        let _ = events.send(update.into());
     }
 }
 
 /// What its last answers say of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Standing {
+struct Readiness {
     is_ready: bool,
     /// In a row, while it counts as ready.
     failures: u32,
 }
 
-impl Standing {
+impl Readiness {
     /// After one more ask, which it answered well or not.
-    fn after(self, is_well: bool) -> Self {
-        let failures = if is_well { 0 } else { self.failures + 1 };
-        let is_ready = is_well || (self.is_ready && failures < MOST_FAILURES);
+    fn after_probe(self, succeeded: bool) -> Self {
+        let failures = if succeeded { 0 } else { self.failures + 1 };
+        let is_ready = succeeded || (self.is_ready && failures < FAILURE_THRESHOLD);
         Self {
             is_ready,
             failures: if is_ready { failures } else { 0 },
@@ -138,18 +146,18 @@ impl Standing {
 
     /// Until the next ask, when it has been ready, or not, for so long. What loads for minutes is asked less
     /// often, and found ready late by a twentieth of them at most.
-    fn pause(self, lasts: Duration) -> Duration {
+    fn probe_delay(self, time_in_state: Duration) -> Duration {
         if self.is_ready {
-            PAUSE
+            PROBE_INTERVAL
         } else {
-            (lasts / 20).clamp(QUICK_PAUSE, PAUSE)
+            (time_in_state / 20).clamp(MIN_PROBE_INTERVAL, PROBE_INTERVAL)
         }
     }
 }
 
 /// Whether it answers that it is ready.
-async fn ask(socket: &Path) -> io::Result<()> {
-    let stream = platform_transport::connect_locally(socket).await?;
+async fn predict(socket: &Path) -> io::Result<()> {
+    let stream = platform_transport::connect_unix_socket(socket).await?;
     let request = http::Request::get(READY_PATH)
         .header(http::header::HOST, "localhost")
         .body(Full::default())
@@ -166,12 +174,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_good_answer_makes_it_ready_and_only_three_bad_ones_in_a_row_undo_it() {
-        let mut standing = Standing {
+    fn ready_after_one_success_and_unready_after_three_failures() {
+        let mut readiness = Readiness {
             is_ready: false,
             failures: 0,
         };
-        let story = [
+        let steps = [
             (false, false),
             (true, true),
             (false, true),
@@ -184,24 +192,26 @@ mod tests {
             (true, true),
             (false, true),
         ];
-        for (number, (answers_well, is_ready)) in story.into_iter().enumerate() {
-            standing = standing.after(answers_well);
-            assert_eq!(standing.is_ready, is_ready, "after {number}");
+        for (number, (succeeded, is_ready)) in steps.into_iter().enumerate() {
+            readiness = readiness.after_probe(succeeded);
+            assert_eq!(readiness.is_ready, is_ready, "after {number}");
         }
     }
 
     #[test]
-    fn it_is_asked_quickly_at_first_and_never_less_than_every_second() {
-        let pause = |is_ready, lasts_ms| {
-            let standing = Standing {
+    fn probe_interval_grows_to_one_second() {
+        let probe_delay = |is_ready, time_in_state_ms| {
+            let readiness = Readiness {
                 is_ready,
                 failures: 0,
             };
-            standing.pause(Duration::from_millis(lasts_ms)).as_millis()
+            readiness
+                .probe_delay(Duration::from_millis(time_in_state_ms))
+                .as_millis()
         };
-        assert_eq!(pause(false, 0), 50);
-        assert_eq!(pause(false, 4_000), 200);
-        assert_eq!(pause(false, 600_000), 1_000);
-        assert_eq!(pause(true, 0), 1_000);
+        assert_eq!(probe_delay(false, 0), 50);
+        assert_eq!(probe_delay(false, 4_000), 200);
+        assert_eq!(probe_delay(false, 600_000), 1_000);
+        assert_eq!(probe_delay(true, 0), 1_000);
     }
 }

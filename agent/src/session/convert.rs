@@ -1,14 +1,14 @@
 //! Conversions between the protocol's messages and the core's types; they live here alone.
 
 use agent_core::{
-    Assignment, Desired, Device, End, GrantedDevice, Intent, Key, LaunchOptions, MemberReport,
+    Assignment, DesiredState, Device, End, GrantedDevice, Intent, Key, LaunchOptions, RankReport,
     Warning, WarningSignal, Workload,
 };
 use agent_telemetry::health::Faults;
-use agent_telemetry::off_platform::OffPlatform;
+use agent_telemetry::off_platform::OffPlatformUsage;
 use agent_telemetry::{DeviceCondition, DeviceSample, Quantity, Sample};
 use platform_proto::agent as wire;
-use platform_spec::MemberPhase;
+use platform_spec::RankPhase;
 
 pub(crate) fn key_to_wire(key: Key) -> wire::MemberKey {
     wire::MemberKey {
@@ -28,8 +28,8 @@ pub(crate) fn key(key: wire::MemberKey) -> Key {
 
 /// What the coordinator wants; an assignment without a key or workload is left out and logged, because
 /// one bad entry must not stop the others.
-pub fn desired(desired: wire::Desired) -> Desired {
-    Desired {
+pub fn desired(desired: wire::Desired) -> DesiredState {
+    DesiredState {
         full: desired.full,
         upsert: desired.upsert.into_iter().filter_map(assignment).collect(),
         retire: desired.retire.into_iter().map(key).collect(),
@@ -38,7 +38,7 @@ pub fn desired(desired: wire::Desired) -> Desired {
 }
 
 fn assignment(assignment: wire::Assignment) -> Option<Assignment> {
-    let (Some(member), Some(workload)) = (assignment.key, assignment.workload.clone()) else {
+    let (Some(rank_key), Some(workload)) = (assignment.key, assignment.workload.clone()) else {
         tracing::error!(?assignment, "an assignment without key or workload");
         return None;
     };
@@ -46,12 +46,12 @@ fn assignment(assignment: wire::Assignment) -> Option<Assignment> {
         wire::Intent::Run => Intent::Run,
         wire::Intent::Stop => Intent::Stop,
         wire::Intent::Unspecified => {
-            tracing::error!(key = %key(member), "an assignment without intent");
+            tracing::error!(key = %key(rank_key), "an assignment without intent");
             return None;
         }
     };
     Some(Assignment {
-        key: key(member),
+        key: key(rank_key),
         epoch: assignment.epoch,
         intent,
         stop_reason: assignment.stop_reason,
@@ -119,12 +119,12 @@ fn assignment(assignment: wire::Assignment) -> Option<Assignment> {
 }
 
 /// The latest word about one member, and how its caps are enforced.
-pub fn report(report: MemberReport, enforcement: String) -> wire::MemberReport {
+pub fn report(report: RankReport, enforcement: String) -> wire::MemberReport {
     let state = match report.state {
-        MemberPhase::Assigned => wire::MemberState::Assigned,
-        MemberPhase::Preparing => wire::MemberState::Preparing,
-        MemberPhase::Running => wire::MemberState::Running,
-        MemberPhase::Ended => wire::MemberState::Ended,
+        RankPhase::Assigned => wire::MemberState::Assigned,
+        RankPhase::Preparing => wire::MemberState::Preparing,
+        RankPhase::Running => wire::MemberState::Running,
+        RankPhase::Ended => wire::MemberState::Ended,
     };
     let mut message = wire::MemberReport {
         key: Some(key_to_wire(report.key)),
@@ -181,7 +181,7 @@ pub(crate) fn device(device: Device) -> wire::Device {
 pub(crate) fn telemetry(
     sample: Sample,
     faults: &Faults,
-    off_platform: &OffPlatform,
+    off_platform: &OffPlatformUsage,
     at_us: u64,
 ) -> wire::Telemetry {
     wire::Telemetry {
@@ -197,7 +197,7 @@ pub(crate) fn telemetry(
             })
             .collect(),
         faults: faults
-            .told()
+            .reported()
             .map(|(fault, since_us)| wire::Fault {
                 device: fault.device.clone().unwrap_or_default(),
                 name: fault.name.clone(),
@@ -234,7 +234,7 @@ fn device_sample(sample: DeviceSample) -> wire::DeviceSample {
         temperature_celsius: value(Quantity::Temperature),
         is_unknown: matches!(
             sample.condition,
-            DeviceCondition::Unknown | DeviceCondition::Silent
+            DeviceCondition::Unknown | DeviceCondition::Unresponsive
         ),
         device: sample.device,
     }

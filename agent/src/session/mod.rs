@@ -6,8 +6,8 @@
 pub(crate) mod convert;
 pub(crate) mod transfer;
 
-use crate::config::{AgentConfig, AgentError, Standing};
-use agent_core::{Desired, Key};
+use crate::config::{AgentAuth, AgentConfig, AgentError};
+use agent_core::{DesiredState, Key};
 use agent_host::clock;
 use platform_proto::agent as wire;
 use platform_proto::http::AGENT_KEY;
@@ -27,22 +27,22 @@ use wire::coordinator_message::Message as Down;
 /// A coordinator that restarts is found again within this; more would only lengthen every outage.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// A token that is refused is refused until a person acts.
-const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+const AUTH_RETRY_DELAY: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(10);
 /// A full list of wishes for a busy node; beyond this the coordinator is not sane.
-const MESSAGE_LIMIT_BYTES: usize = 64 << 20;
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// Log chunks under way, of at most 64 KiB: bounds memory, and what a heartbeat can wait behind.
-const LOG_CHUNKS: usize = 16;
+const LOG_QUEUE_CAPACITY: usize = 16;
 
 /// Adds to every call what the agent proves itself with, beside its certificate: its token and its own key.
 #[derive(Debug, Clone)]
-pub(crate) struct Bearer {
+pub(crate) struct AuthInterceptor {
     token: Option<MetadataValue<Ascii>>,
-    own_key: Option<MetadataValue<Ascii>>,
+    agent_key: Option<MetadataValue<Ascii>>,
 }
 
-impl Interceptor for Bearer {
+impl Interceptor for AuthInterceptor {
     fn call(
         &mut self,
         mut request: tonic::Request<()>,
@@ -51,56 +51,56 @@ impl Interceptor for Bearer {
         if let Some(token) = &self.token {
             metadata.insert("authorization", token.clone());
         }
-        if let Some(own_key) = &self.own_key {
-            metadata.insert(AGENT_KEY, own_key.clone());
+        if let Some(agent_key) = &self.agent_key {
+            metadata.insert(AGENT_KEY, agent_key.clone());
         }
         Ok(request)
     }
 }
 
-pub(crate) type Client = AgentServiceClient<InterceptedService<Channel, Bearer>>;
+pub(crate) type Client = AgentServiceClient<InterceptedService<Channel, AuthInterceptor>>;
 
 /// The way to whichever coordinator serves. One that is cut off from the others still answers, and can do
 /// nothing: then another is asked.
 #[derive(Debug, Clone)]
-pub(crate) struct Way {
+pub(crate) struct CoordinatorChannel {
     endpoint: Endpoint,
     /// Knows every coordinator; absent where there is one.
     connector: Option<Connector>,
-    bearer: Bearer,
+    auth: AuthInterceptor,
     channel: Arc<Mutex<Channel>>,
 }
 
-impl Way {
+impl CoordinatorChannel {
     pub(crate) fn client(&self) -> Client {
         let channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
         self.client_on(channel.clone())
     }
 
     fn client_on(&self, channel: Channel) -> Client {
-        AgentServiceClient::with_interceptor(channel, self.bearer.clone())
-            .max_decoding_message_size(MESSAGE_LIMIT_BYTES)
-            .max_encoding_message_size(MESSAGE_LIMIT_BYTES)
+        AgentServiceClient::with_interceptor(channel, self.auth.clone())
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// By a connection of its own: what a slow visitor does not read must hold up nothing else.
-    fn client_apart(&self) -> Client {
-        self.client_on(open(&self.endpoint, self.connector.as_ref()))
+    fn dedicated_client(&self) -> Client {
+        self.client_on(open_channel(&self.endpoint, self.connector.as_ref()))
     }
 
     /// Goes elsewhere if this answer says that the coordinator could not serve.
-    pub(crate) fn learn(&self, status: &tonic::Status) {
+    pub(crate) fn fail_over_if_unavailable(&self, status: &tonic::Status) {
         if let Some(connector) = &self.connector
             && status.code() == tonic::Code::Unavailable
         {
-            connector.try_another();
-            let elsewhere = open(&self.endpoint, Some(connector));
-            *self.channel.lock().unwrap_or_else(PoisonError::into_inner) = elsewhere;
+            connector.rotate();
+            let new_channel = open_channel(&self.endpoint, Some(connector));
+            *self.channel.lock().unwrap_or_else(PoisonError::into_inner) = new_channel;
         }
     }
 }
 
-fn open(endpoint: &Endpoint, connector: Option<&Connector>) -> Channel {
+fn open_channel(endpoint: &Endpoint, connector: Option<&Connector>) -> Channel {
     match connector {
         Some(connector) => endpoint.connect_with_connector_lazy(connector.clone()),
         None => endpoint.connect_lazy(),
@@ -108,10 +108,10 @@ fn open(endpoint: &Endpoint, connector: Option<&Connector>) -> Channel {
 }
 
 /// Connects when first used and again when broken.
-pub(crate) fn connect(config: &AgentConfig) -> Result<Way, AgentError> {
-    let invalid = |why: String| AgentError::Coordinator {
+pub(crate) fn connect(config: &AgentConfig) -> Result<CoordinatorChannel, AgentError> {
+    let invalid = |reason: String| AgentError::Coordinator {
         url: config.coordinator_url.clone(),
-        why,
+        reason,
     };
     let endpoint = |url: String| -> Result<Endpoint, AgentError> {
         Ok(Endpoint::from_shared(url)
@@ -122,14 +122,14 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<Way, AgentError> {
             .max_frame_size(256 << 10)
             .tcp_nodelay(true))
     };
-    let (endpoint, connector, token) = match &config.standing {
-        Standing::Certificate(member) => {
+    let (endpoint, connector, token) = match &config.auth {
+        AgentAuth::Certificate(member) => {
             let connector = member
                 .connector()
                 .map_err(|error| invalid(error.to_string()))?;
-            (endpoint(member.any())?, Some(connector), None)
+            (endpoint(member.base_url())?, Some(connector), None)
         }
-        Standing::Token(token) => {
+        AgentAuth::Token(token) => {
             let mut token: MetadataValue<Ascii> =
                 format!("Bearer {token}").parse().map_err(|_| {
                     invalid("the token holds characters that no header can carry".to_owned())
@@ -139,16 +139,16 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<Way, AgentError> {
             (endpoint.connect_timeout(CONNECT_TIMEOUT), None, Some(token))
         }
     };
-    let own_key = Some(&config.own_key).filter(|key| !key.is_empty());
-    let mut own_key: Option<MetadataValue<Ascii>> = own_key.and_then(|key| key.parse().ok());
-    if let Some(own_key) = &mut own_key {
-        own_key.set_sensitive(true);
+    let agent_key = Some(&config.agent_key).filter(|key| !key.is_empty());
+    let mut agent_key: Option<MetadataValue<Ascii>> = agent_key.and_then(|key| key.parse().ok());
+    if let Some(agent_key) = &mut agent_key {
+        agent_key.set_sensitive(true);
     }
-    let channel = open(&endpoint, connector.as_ref());
-    Ok(Way {
+    let channel = open_channel(&endpoint, connector.as_ref());
+    Ok(CoordinatorChannel {
         endpoint,
         connector,
-        bearer: Bearer { token, own_key },
+        auth: AuthInterceptor { token, agent_key },
         channel: Arc::new(Mutex::new(channel)),
     })
 }
@@ -157,7 +157,7 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<Way, AgentError> {
 #[derive(Debug)]
 pub(crate) enum SessionEvent {
     /// A stream is about to open: what to say in Hello.
-    HelloWanted(oneshot::Sender<wire::Hello>),
+    HelloRequested(oneshot::Sender<wire::Hello>),
     /// The coordinator said Welcome.
     Opened {
         outbound: Outbound,
@@ -167,7 +167,7 @@ pub(crate) enum SessionEvent {
         hello_us: u64,
     },
     /// It wants something.
-    Desired(Desired),
+    Desired(DesiredState),
     /// It has recorded a batch.
     Acknowledged(u64),
     /// It renewed the lease asked for then.
@@ -184,7 +184,7 @@ pub(crate) enum SessionEvent {
     /// A user requests the outputs that this node holds.
     OutputsRequested { key: Key, epoch: u64 },
     /// Somebody wants to go into a member; the answer goes its own way.
-    Visited {
+    ExecRequested {
         request: wire::VisitRequest,
         client: Box<Client>,
     },
@@ -199,7 +199,7 @@ pub(crate) struct Outbound {
     /// core keeps a window of its own and the rest is periodic.
     control: mpsc::UnboundedSender<wire::AgentMessage>,
     logs: mpsc::Sender<wire::AgentMessage>,
-    _end: DropGuard,
+    _close_guard: DropGuard,
 }
 
 impl Outbound {
@@ -215,48 +215,51 @@ impl Outbound {
     }
 }
 
-enum Ended {
+enum SessionEnd {
     /// The agent ends.
     Shutdown,
     /// It was open and broke.
-    Broke(String),
+    Disconnected(String),
     /// It never opened.
     Failed(tonic::Status),
 }
 
 /// Keeps a session open until nobody listens any more.
-pub(crate) async fn run<E: From<SessionEvent>>(way: Way, events: mpsc::UnboundedSender<E>) {
+pub(crate) async fn run<E: From<SessionEvent>>(
+    channel: CoordinatorChannel,
+    events: mpsc::UnboundedSender<E>,
+) {
     let mut failures = 0;
-    let mut told = None;
+    let mut last_logged_code = None;
     loop {
-        let ended = one(&way, &events).await;
+        let ended = run_session(&channel, &events).await;
         let _ = events.send(SessionEvent::Closed.into());
         let wait = match ended {
-            Ended::Shutdown => return,
-            Ended::Broke(why) => {
-                tracing::warn!(%why, "the session broke");
+            SessionEnd::Shutdown => return,
+            SessionEnd::Disconnected(reason) => {
+                tracing::warn!(%reason, "the session broke");
                 metrics::counter!("agent_sessions_broken_total").increment(1);
-                told = None;
+                last_logged_code = None;
                 failures = 0;
                 BACKOFF.delay(0)
             }
-            Ended::Failed(status) => {
-                way.learn(&status);
-                let is_refused = matches!(
+            SessionEnd::Failed(status) => {
+                channel.fail_over_if_unavailable(&status);
+                let is_auth_error = matches!(
                     status.code(),
                     tonic::Code::Unauthenticated | tonic::Code::PermissionDenied
                 );
                 // Once for each outage and each refusal, or a night of it fills the log.
-                if told.replace(status.code()) != Some(status.code()) {
+                if last_logged_code.replace(status.code()) != Some(status.code()) {
                     let (code, message) = (status.code(), status.message());
-                    if is_refused {
+                    if is_auth_error {
                         tracing::error!(?code, "this agent is not let in: {message}");
                     } else {
                         tracing::warn!(?code, message, "no session");
                     }
                 }
-                if is_refused {
-                    REFUSED_PAUSE
+                if is_auth_error {
+                    AUTH_RETRY_DELAY
                 } else {
                     failures += 1;
                     BACKOFF.delay(failures)
@@ -267,15 +270,18 @@ pub(crate) async fn run<E: From<SessionEvent>>(way: Way, events: mpsc::Unbounded
     }
 }
 
-async fn one<E: From<SessionEvent>>(way: &Way, events: &mpsc::UnboundedSender<E>) -> Ended {
-    let mut client = way.client();
-    let (answer, hello) = oneshot::channel();
-    let _ = events.send(SessionEvent::HelloWanted(answer).into());
+async fn run_session<E: From<SessionEvent>>(
+    channel: &CoordinatorChannel,
+    events: &mpsc::UnboundedSender<E>,
+) -> SessionEnd {
+    let mut client = channel.client();
+    let (reply, hello) = oneshot::channel();
+    let _ = events.send(SessionEvent::HelloRequested(reply).into());
     let Ok(hello) = hello.await else {
-        return Ended::Shutdown;
+        return SessionEnd::Shutdown;
     };
     let (control, mut control_queue) = mpsc::unbounded_channel();
-    let (logs, mut log_queue) = mpsc::channel(LOG_CHUNKS);
+    let (logs, mut log_queue) = mpsc::channel(LOG_QUEUE_CAPACITY);
     let _ = control.send(wire::AgentMessage {
         message: Some(Up::Hello(hello)),
     });
@@ -291,7 +297,7 @@ async fn one<E: From<SessionEvent>>(way: &Way, events: &mpsc::UnboundedSender<E>
                 },
                 Some(message) = log_queue.recv() => message,
             };
-            let _place = agent_host::crash_points::around("send", name(&message));
+            let _crash_point = agent_host::crash_points::around("send", message_name(&message));
             if up.send(message).await.is_err() {
                 return;
             }
@@ -308,8 +314,8 @@ async fn one<E: From<SessionEvent>>(way: &Way, events: &mpsc::UnboundedSender<E>
         Ok::<_, tonic::Status>((down, first))
     };
     let (mut down, welcome) = match tokio::time::timeout(WELCOME_TIMEOUT, opened).await {
-        Err(_) => return Ended::Failed(tonic::Status::deadline_exceeded("no welcome")),
-        Ok(Err(status)) => return Ended::Failed(status),
+        Err(_) => return SessionEnd::Failed(tonic::Status::deadline_exceeded("no welcome")),
+        Ok(Err(status)) => return SessionEnd::Failed(status),
         Ok(Ok((
             down,
             Some(wire::CoordinatorMessage {
@@ -317,7 +323,7 @@ async fn one<E: From<SessionEvent>>(way: &Way, events: &mpsc::UnboundedSender<E>
             }),
         ))) => (down, welcome),
         Ok(Ok(_)) => {
-            return Ended::Failed(tonic::Status::internal("the first word was no welcome"));
+            return SessionEnd::Failed(tonic::Status::internal("the first word was no welcome"));
         }
     };
     let end = CancellationToken::new();
@@ -325,7 +331,7 @@ async fn one<E: From<SessionEvent>>(way: &Way, events: &mpsc::UnboundedSender<E>
         outbound: Outbound {
             control,
             logs,
-            _end: end.clone().drop_guard(),
+            _close_guard: end.clone().drop_guard(),
         },
         session_epoch: welcome.session_epoch,
         lease_ms: welcome.lease_ms,
@@ -340,14 +346,18 @@ async fn one<E: From<SessionEvent>>(way: &Way, events: &mpsc::UnboundedSender<E>
     let mut pending = Vec::new();
     loop {
         let message = tokio::select! {
-            () = end.cancelled() => return Ended::Broke("ended by the agent".to_owned()),
+            () = end.cancelled() => return SessionEnd::Disconnected("ended by the agent".to_owned()),
             message = down.message() => message,
         };
         let event = match message {
-            Ok(Some(message)) => take(message, way),
-            Ok(None) => return Ended::Broke("closed by the coordinator".to_owned()),
+            Ok(Some(message)) => to_event(message, channel),
+            Ok(None) => return SessionEnd::Disconnected("closed by the coordinator".to_owned()),
             Err(status) => {
-                return Ended::Broke(format!("{:?}: {}", status.code(), status.message()));
+                return SessionEnd::Disconnected(format!(
+                    "{:?}: {}",
+                    status.code(),
+                    status.message()
+                ));
             }
         };
         if let Some(renewal @ SessionEvent::LeaseRenewed(_)) = event {
@@ -361,13 +371,13 @@ async fn one<E: From<SessionEvent>>(way: &Way, events: &mpsc::UnboundedSender<E>
                 .drain(..)
                 .any(|event| events.send(event.into()).is_err())
         {
-            return Ended::Shutdown;
+            return SessionEnd::Shutdown;
         }
     }
 }
 
 /// What a message is, for whoever watches.
-fn name(message: &wire::AgentMessage) -> &'static str {
+fn message_name(message: &wire::AgentMessage) -> &'static str {
     match message.message {
         Some(Up::Hello(_)) => "hello",
         Some(Up::Heartbeat(_)) => "heartbeat",
@@ -388,7 +398,10 @@ impl Drop for AbortOnDrop {
     }
 }
 
-fn take(message: wire::CoordinatorMessage, way: &Way) -> Option<SessionEvent> {
+fn to_event(
+    message: wire::CoordinatorMessage,
+    channel: &CoordinatorChannel,
+) -> Option<SessionEvent> {
     match message.message? {
         // Only the first may be one.
         Down::Welcome(_) => None,
@@ -406,9 +419,9 @@ fn take(message: wire::CoordinatorMessage, way: &Way) -> Option<SessionEvent> {
             key: convert::key(request.key?),
             epoch: request.epoch,
         }),
-        Down::VisitRequest(request) => Some(SessionEvent::Visited {
+        Down::VisitRequest(request) => Some(SessionEvent::ExecRequested {
             request,
-            client: Box::new(way.client_apart()),
+            client: Box::new(channel.dedicated_client()),
         }),
     }
 }

@@ -1,9 +1,9 @@
 //! Blobs and journals, on a connection of their own: a large upload never delays a heartbeat.
 
 use super::convert::key_to_wire;
-use super::{Way, connect};
+use super::{CoordinatorChannel, connect};
 use crate::config::{AgentConfig, AgentError};
-use crate::serving::listener::Gatekeeper;
+use crate::serving::listener::CredentialVerifier;
 use agent_core::Key;
 use agent_host::tree::blocking;
 use agent_journal::Appended;
@@ -21,8 +21,8 @@ use tonic::Code;
 
 const CHUNK_BYTES: usize = 1 << 20;
 /// A run that starts while coordinators choose a leader waits for them: that is no fault of its node.
-const AWAY_FOR: Duration = Duration::from_secs(30);
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Why the coordinator did not take something.
 #[derive(Debug, thiserror::Error)]
@@ -32,19 +32,19 @@ pub(crate) enum TransferError {
     Unavailable(String),
     /// The coordinator knows no such attempt, as after it was restored from an older backup.
     #[error("the attempt is not known: {0}")]
-    Unknown(String),
+    UnknownAttempt(String),
     /// It can never be taken, however often it is sent.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// A file does not have the hash that it was sent under. One that is never written again never will;
     /// one that may grow only has to be hashed anew.
     #[error("{0}")]
-    Changed(String),
+    HashMismatch(String),
     /// The store holds the writer's records up to `watermark`: start over behind it.
-    #[error("{why}")]
+    #[error("{reason}")]
     Conflict {
         /// In the store's words.
-        why: String,
+        reason: String,
         /// Highest sequence it holds.
         watermark: u64,
     },
@@ -53,12 +53,12 @@ pub(crate) enum TransferError {
     Disk(#[from] io::Error),
 }
 
-fn refused(status: &tonic::Status) -> TransferError {
+fn classify_status(status: &tonic::Status) -> TransferError {
     let text = format!("{:?}: {}", status.code(), status.message());
     match status.code() {
-        Code::FailedPrecondition => TransferError::Unknown(text),
+        Code::FailedPrecondition => TransferError::UnknownAttempt(text),
         Code::Aborted => TransferError::Conflict {
-            why: text,
+            reason: text,
             watermark: status
                 .metadata()
                 .get("watermark")
@@ -66,7 +66,7 @@ fn refused(status: &tonic::Status) -> TransferError {
                 .unwrap_or(0),
         },
         // What was sent is itself wrong, or too long for any call.
-        Code::InvalidArgument | Code::OutOfRange => TransferError::Refused(text),
+        Code::InvalidArgument | Code::OutOfRange => TransferError::Rejected(text),
         // Also a token that is refused: an operator may mend that.
         _ => TransferError::Unavailable(text),
     }
@@ -74,14 +74,14 @@ fn refused(status: &tonic::Status) -> TransferError {
 
 /// The bulk side of the coordinator.
 #[derive(Debug, Clone)]
-pub(crate) struct Transfer {
-    way: Way,
+pub(crate) struct TransferClient {
+    channel: CoordinatorChannel,
 }
 
-impl Transfer {
+impl TransferClient {
     pub(crate) fn new(config: &AgentConfig) -> Result<Self, AgentError> {
         Ok(Self {
-            way: connect(config)?,
+            channel: connect(config)?,
         })
     }
 
@@ -93,7 +93,7 @@ impl Transfer {
         writer: String,
         lines: Vec<u8>,
     ) -> Result<Appended, TransferError> {
-        let _place = agent_host::crash_points::around("send", "journal");
+        let _crash_point = agent_host::crash_points::around("send", "journal");
         let request = wire::AppendJournalRequest {
             key: Some(key_to_wire(key)),
             epoch,
@@ -102,14 +102,14 @@ impl Transfer {
             tracked_run,
             sent_us: agent_host::clock::now().wall_us,
         };
-        let answer = self.way.client().append_journal(request).await;
-        let answer = answer
-            .inspect_err(|status| self.way.learn(status))
-            .map_err(|status| refused(&status))?
+        let response = self.channel.client().append_journal(request).await;
+        let response = response
+            .inspect_err(|status| self.channel.fail_over_if_unavailable(status))
+            .map_err(|status| classify_status(&status))?
             .into_inner();
         Ok(Appended {
-            watermark: answer.watermark,
-            results: answer.results,
+            watermark: response.watermark,
+            results: response.results,
         })
     }
 
@@ -121,8 +121,8 @@ impl Transfer {
         record: serde_json::Value,
     ) -> Result<(), TransferError> {
         let line = journal::first_line(record);
-        if line.len() > platform_spec::journal::LONGEST_RECORD_BYTES - 1024 {
-            return Err(TransferError::Refused(
+        if line.len() > platform_spec::journal::MAX_RECORD_BYTES - 1024 {
+            return Err(TransferError::Rejected(
                 "the list of files is too long".to_owned(),
             ));
         }
@@ -134,7 +134,7 @@ impl Transfer {
         appended
             .results
             .pop()
-            .map_or(Ok(()), |error| Err(TransferError::Refused(error)))
+            .map_or(Ok(()), |error| Err(TransferError::Rejected(error)))
     }
 
     /// The blob with a member's restore plan. `Unavailable` says what it has to wait for.
@@ -143,9 +143,9 @@ impl Transfer {
             key: Some(key_to_wire(key)),
             epoch,
         };
-        let response = self.way.client().get_restore_plan(request).await;
+        let response = self.channel.client().get_restore_plan(request).await;
         match response
-            .inspect_err(|status| self.way.learn(status))
+            .inspect_err(|status| self.channel.fail_over_if_unavailable(status))
             .map(tonic::Response::into_inner)
         {
             Ok(response) if response.uploading_node.is_empty() => Ok(response.plan_sha256),
@@ -154,7 +154,7 @@ impl Transfer {
                 response.uploading_node
             ))),
             Err(status) if status.code() == Code::NotFound => {
-                Err(TransferError::Refused(status.message().to_owned()))
+                Err(TransferError::Rejected(status.message().to_owned()))
             }
             Err(_) => Err(TransferError::Unavailable(
                 "the coordinator or its database is unavailable".to_owned(),
@@ -163,10 +163,10 @@ impl Transfer {
     }
 
     pub(crate) async fn put(&self, sha256: String, file: File) -> Result<(), TransferError> {
-        let _place = agent_host::crash_points::around("send", "blob");
-        let again = file.try_clone()?;
+        let _crash_point = agent_host::crash_points::around("send", "blob");
+        let file_to_verify = file.try_clone()?;
         let file = Arc::new(file);
-        let named = sha256.clone();
+        let expected_sha256 = sha256.clone();
         // One chunk ahead is enough to keep the line busy.
         let (chunks, stream) = tokio::sync::mpsc::channel(2);
         let read = async move {
@@ -192,26 +192,26 @@ impl Transfer {
                 }
             }
         };
-        let mut client = self.way.client();
+        let mut client = self.channel.client();
         let send = client.put_blob(tokio_stream::wrappers::ReceiverStream::new(stream));
         let (read, sent) = tokio::join!(read, send);
         read?;
         match sent {
             Ok(_) => Ok(()),
             Err(status) => {
-                self.way.learn(&status);
-                let error = refused(&status);
+                self.channel.fail_over_if_unavailable(&status);
+                let error = classify_status(&status);
                 if status.code() != Code::InvalidArgument {
                     return Err(match error {
-                        TransferError::Refused(why) => TransferError::Refused(why),
+                        TransferError::Rejected(reason) => TransferError::Rejected(reason),
                         other => TransferError::Unavailable(other.to_string()),
                     });
                 }
                 // Right on the disk, so it was damaged on its way: try again.
-                Err(if has_hash(again, &named).await? {
+                Err(if has_hash(file_to_verify, &expected_sha256).await? {
                     TransferError::Unavailable(error.to_string())
                 } else {
-                    TransferError::Changed(error.to_string())
+                    TransferError::HashMismatch(error.to_string())
                 })
             }
         }
@@ -220,35 +220,35 @@ impl Transfer {
 
 /// Waits a moment and says yes, where another coordinator may answer and none has been silent for too long since `asked`:
 /// the first question, or the last word.
-async fn waits_to_ask_again(status: &tonic::Status, asked: Instant) -> bool {
+async fn wait_for_retry(status: &tonic::Status, last_progress: Instant) -> bool {
     let is_final = matches!(
         status.code(),
         Code::NotFound | Code::FailedPrecondition | Code::InvalidArgument
     );
-    if is_final || asked.elapsed() >= AWAY_FOR {
+    if is_final || last_progress.elapsed() >= RETRY_TIMEOUT {
         return false;
     }
-    tokio::time::sleep(ASK_AGAIN).await;
+    tokio::time::sleep(RETRY_DELAY).await;
     true
 }
 
-impl Transfer {
+impl TransferClient {
     /// Gives the sink what it lacks of a blob after the first `sunk` bytes.
-    async fn read_on(
+    async fn resume_download(
         &self,
         sha256: &str,
-        sunk: &mut usize,
+        written: &mut usize,
         sink: &mut (dyn FnMut(&[u8]) -> io::Result<()> + Send),
     ) -> Result<io::Result<()>, tonic::Status> {
-        let _place = agent_host::crash_points::around("ask for", "a blob");
+        let _crash_point = agent_host::crash_points::around("ask for", "a blob");
         let request = wire::GetBlobRequest {
             sha256: sha256.to_owned(),
         };
-        let answer = self.way.client().get_blob(request).await;
-        let mut stream = answer
-            .inspect_err(|status| self.way.learn(status))?
+        let response = self.channel.client().get_blob(request).await;
+        let mut stream = response
+            .inspect_err(|status| self.channel.fail_over_if_unavailable(status))?
             .into_inner();
-        let mut skip = *sunk;
+        let mut skip = *written;
         while let Some(chunk) = stream.message().await? {
             let skipped = skip.min(chunk.content.len());
             skip -= skipped;
@@ -256,47 +256,48 @@ impl Transfer {
             if let Err(error) = sink(fresh) {
                 return Ok(Err(error));
             }
-            *sunk += fresh.len();
+            *written += fresh.len();
         }
         Ok(Ok(()))
     }
 }
 
-impl Gatekeeper for Transfer {
-    fn knows<'a>(&'a self, credential: &'a str) -> BoxFuture<'a, Option<bool>> {
+impl CredentialVerifier for TransferClient {
+    fn is_valid<'a>(&'a self, credential: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
             let credential = credential.to_owned();
             let request = wire::KnowsGatewayRequest { credential };
-            let answer = self.way.client().knows_gateway(request).await;
-            let answer = answer.inspect_err(|status| self.way.learn(status));
-            Some(answer.ok()?.into_inner().known)
+            let response = self.channel.client().knows_gateway(request).await;
+            let response =
+                response.inspect_err(|status| self.channel.fail_over_if_unavailable(status));
+            Some(response.ok()?.into_inner().known)
         })
     }
 }
 
-impl SecretSource for Transfer {
+impl SecretSource for TransferClient {
     fn secrets(
         &self,
         key: Key,
         epoch: u64,
     ) -> BoxFuture<'_, Result<HashMap<String, Vec<u8>>, LaunchFailure>> {
         Box::pin(async move {
-            let _place = agent_host::crash_points::around("ask for", "secrets");
+            let _crash_point = agent_host::crash_points::around("ask for", "secrets");
             let request = wire::GetSecretsRequest {
                 key: Some(key_to_wire(key)),
                 epoch,
             };
-            let asked = Instant::now();
-            let answer = loop {
-                let answer = self.way.client().get_secrets(request).await;
+            let last_progress = Instant::now();
+            let response = loop {
+                let response = self.channel.client().get_secrets(request).await;
                 // Whoever dies in the midst of an answer leaves a connection that broke, and no word.
-                match answer.inspect_err(|status| self.way.learn(status)) {
-                    Err(status) if waits_to_ask_again(&status, asked).await => {}
-                    answer => break answer,
+                match response.inspect_err(|status| self.channel.fail_over_if_unavailable(status)) {
+                    Err(status) if wait_for_retry(&status, last_progress).await => {}
+                    response => break response,
                 }
             };
-            answer
-                .map(|answer| answer.into_inner().values)
+            response
+                .map(|response| response.into_inner().values)
                 .map_err(|status| match status.code() {
                     Code::NotFound => LaunchFailure::user(status.message()),
                     _ => LaunchFailure::node(format!(
@@ -309,7 +310,7 @@ impl SecretSource for Transfer {
     }
 }
 
-impl BlobSource for Transfer {
+impl BlobSource for TransferClient {
     fn read<'a>(
         &'a self,
         sha256: &'a str,
@@ -325,17 +326,17 @@ impl BlobSource for Transfer {
                 )),
             };
             // Whoever dies in the midst of a blob leaves its rest to the next: they all have the same bytes.
-            let (mut sunk, mut asked) = (0, Instant::now());
+            let (mut written, mut last_progress) = (0, Instant::now());
             loop {
-                let before = sunk;
-                let status = match self.read_on(sha256, &mut sunk, sink).await {
+                let before = written;
+                let status = match self.resume_download(sha256, &mut written, sink).await {
                     Ok(outcome) => return Ok(outcome),
                     Err(status) => status,
                 };
-                if sunk > before {
-                    asked = Instant::now();
+                if written > before {
+                    last_progress = Instant::now();
                 }
-                if !waits_to_ask_again(&status, asked).await {
+                if !wait_for_retry(&status, last_progress).await {
                     return Err(failed(status));
                 }
             }

@@ -23,12 +23,15 @@ impl Fingerprint {
     pub(super) fn of(attempt: &Attempt) -> Self {
         let (own_journal, mut journal_modified_us) = (attempt.device_journal(), 0);
         if let Ok(Some(spool)) = beneath::root(&attempt.spool()) {
-            tree::walk(&spool, Path::new(""), |path, about| {
-                if path.extension().is_some_and(|ending| ending == "ndjson") {
+            tree::walk(&spool, Path::new(""), |path, metadata| {
+                if path
+                    .extension()
+                    .is_some_and(|extension| extension == "ndjson")
+                {
                     journal_modified_us =
-                        journal_modified_us.max(tree::Stamp::of(about).modified_us);
+                        journal_modified_us.max(tree::Stamp::of(metadata).modified_us);
                 }
-                about.is_dir()
+                metadata.is_dir()
                     && path.iter().count() <= 2
                     && path != own_journal
                     && !path.ends_with("files")
@@ -38,15 +41,15 @@ impl Fingerprint {
             .join(SNAPSHOT_STATE)
             .metadata();
         Self {
-            log_bytes: logs::said_bytes(&attempt.log()).unwrap_or(0),
+            log_bytes: logs::output_bytes(&attempt.log()).unwrap_or(0),
             journal_modified_us,
-            snapshot_modified: snapshot.and_then(|about| about.modified()).ok(),
+            snapshot_modified: snapshot.and_then(|metadata| metadata.modified()).ok(),
         }
     }
 }
 
 #[derive(Debug)]
-struct History {
+struct ActivityHistory {
     fingerprint: Fingerprint,
     /// This clock stands still while the machine is suspended.
     changed: Instant,
@@ -55,25 +58,25 @@ struct History {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Activities {
-    members: BTreeMap<Key, History>,
+pub(super) struct ActivityTracker {
+    ranks: BTreeMap<Key, ActivityHistory>,
     pub(super) is_polling: bool,
 }
 
-impl Activities {
+impl ActivityTracker {
     /// Records a poll, and returns the report for the coordinator.
     pub(super) fn record(&mut self, polled: BTreeMap<Key, Fingerprint>) -> Activity {
         let now = Instant::now();
         self.is_polling = false;
-        self.members.retain(|key, _| polled.contains_key(key));
+        self.ranks.retain(|key, _| polled.contains_key(key));
         let report = |(key, fingerprint)| {
-            let first = History {
+            let first = ActivityHistory {
                 fingerprint,
                 changed: now,
                 longest_pause: Duration::ZERO,
                 active_polls: 0,
             };
-            let history = self.members.entry(key).or_insert(first);
+            let history = self.ranks.entry(key).or_insert(first);
             if history.fingerprint != fingerprint {
                 // The wait for the first activity is start-up, not pace.
                 if history.active_polls > 0 {

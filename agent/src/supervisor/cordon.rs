@@ -1,7 +1,7 @@
 //! Cordons the node: after a launch failed through its fault, until a probe succeeds, and while its agent is stopped.
 
 use super::event::Event;
-use super::launch_backoff::{BackOff, FILE};
+use super::launch_backoff::{BACKOFF_FILE, LaunchBackoff};
 use super::state::Supervisor;
 use crate::session::SessionEvent;
 use agent_core::Key;
@@ -11,19 +11,19 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-pub(super) const LEAVES: &str =
+pub(super) const SHUTDOWN_REASON: &str =
     "its agent was stopped, and it takes nothing new until that is back";
 /// A coordinator that does not answer must not keep an agent from ending.
-const LEAVE_WITHIN: Duration = Duration::from_secs(2);
+const SHUTDOWN_ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Supervisor {
     /// A launch went well, or failed by the node's own fault. That is told before the end itself is, or the run would
     /// be sent here again at once.
-    pub(super) fn launched(&mut self, key: Key, failure: Option<&str>) {
-        let Some(why) = failure else {
-            if self.devices.back_off.failures > 0 {
-                self.devices.back_off = BackOff::default();
-                self.keep_back_off();
+    pub(super) fn record_launch(&mut self, key: Key, failure: Option<&str>) {
+        let Some(reason) = failure else {
+            if self.devices.backoff.failures > 0 {
+                self.devices.backoff = LaunchBackoff::default();
+                self.persist_backoff();
             }
             return;
         };
@@ -31,56 +31,60 @@ impl Supervisor {
         let in_container =
             attempt.is_some_and(|attempt| !attempt.assignment.workload.image.is_empty());
         let now = clock::now();
-        self.devices.back_off.failed(why, in_container, now);
-        self.keep_back_off();
-        self.tell_faults();
+        self.devices
+            .backoff
+            .record_failure(reason, in_container, now);
+        self.persist_backoff();
+        self.report_faults();
     }
 
     /// Finds out whether a node works again that has been left alone.
-    pub(super) fn try_launch(&mut self) {
-        let Some(in_container) = self.devices.back_off.begin_trial(clock::now()) else {
+    pub(super) fn start_launch_probe(&mut self) {
+        let Some(in_container) = self.devices.backoff.begin_probe(clock::now()) else {
             return;
         };
-        let trial = self.runtime(in_container).map(|runtime| runtime.try_out());
-        let events = self.parts.events.clone();
+        let probe = self.runtime(in_container).map(|runtime| runtime.probe());
+        let events = self.components.events.clone();
         tokio::spawn(async move {
-            let outcome = match trial {
-                Some(trial) => trial.await,
+            let outcome = match probe {
+                Some(probe) => probe.await,
                 None => Err(LaunchFailure::node("no container engine answers")),
             };
-            let _ = events.send(Event::Tried(outcome));
+            let _ = events.send(Event::LaunchProbed(outcome));
         });
     }
 
-    pub(super) fn tried(&mut self, outcome: Result<(), LaunchFailure>) {
-        self.devices.back_off.tried(outcome, clock::now());
-        self.keep_back_off();
-        self.tell_faults();
+    pub(super) fn on_launch_probe(&mut self, outcome: Result<(), LaunchFailure>) {
+        self.devices.backoff.finish_probe(outcome, clock::now());
+        self.persist_backoff();
+        self.report_faults();
     }
 
-    fn keep_back_off(&self) {
-        let folder = &self.parts.config.data_folder;
-        if let Err(error) = boot_state::write(folder, FILE, &self.devices.back_off) {
+    fn persist_backoff(&self) {
+        let folder = &self.components.config.data_folder;
+        if let Err(error) = boot_state::write(folder, BACKOFF_FILE, &self.devices.backoff) {
             tracing::warn!(%error, "an agent after this one will not know that launches failed");
         }
     }
 
     /// Has the coordinator place nothing here until there is an agent again: it would wait, and be charged, until the
     /// node is lost. Returns when the coordinator has heard it.
-    pub(super) async fn leave(&mut self, events: &mut mpsc::UnboundedReceiver<Event>) {
+    pub(super) async fn announce_shutdown(&mut self, events: &mut mpsc::UnboundedReceiver<Event>) {
         // The only coordinator stops together with this agent.
-        if self.outbound.is_none() || self.parts.config.coordinator_within.is_some() {
+        if self.outbound.is_none() || self.components.config.embedded_coordinator.is_some() {
             return;
         }
-        self.devices.is_leaving = true;
-        self.tell_faults();
+        self.devices.is_shutting_down = true;
+        self.report_faults();
         // Its answer says that all before it was heard.
-        let told_us = clock::now().boottime_us;
-        self.beat();
-        let heard = async {
+        let announced_us = clock::now().boottime_us;
+        self.send_heartbeat();
+        let acknowledged = async {
             while let Some(event) = events.recv().await {
                 match event {
-                    Event::Session(SessionEvent::LeaseRenewed(sent_us)) if sent_us >= told_us => {
+                    Event::Session(SessionEvent::LeaseRenewed(sent_us))
+                        if sent_us >= announced_us =>
+                    {
                         return;
                     }
                     Event::Session(SessionEvent::Closed) => return,
@@ -89,7 +93,7 @@ impl Supervisor {
                 }
             }
         };
-        if timeout(LEAVE_WITHIN, heard).await.is_err() {
+        if timeout(SHUTDOWN_ACK_TIMEOUT, acknowledged).await.is_err() {
             tracing::warn!("the coordinator does not hear that this agent ends");
         }
     }

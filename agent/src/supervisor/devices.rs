@@ -1,22 +1,22 @@
 //! What the loop does about devices: reads them, tells of them and of what is wrong with them, and holds members to
 //! their part of the memory.
 
-use super::cordon::LEAVES;
+use super::cordon::SHUTDOWN_REASON;
 use super::event::Event;
-use super::state::{Devices, Doubted, FAULTS, Supervisor};
+use super::state::{DeviceState, FAULTS_FILE, Supervisor, SuspectExit};
 use crate::session::convert;
 use crate::system_metrics::points;
 use agent_core::{
-    Action, Assignment, Device, Exit, GrantedDevice, HeldMemory, Key, MemoryCap, Observation,
+    Action, Assignment, Device, DeviceMemoryUsage, Exit, GrantedDevice, Key, MemoryCap, Observation,
 };
 use agent_docker::toolkit;
-use agent_host::cgroups::{TREE, in_tree};
+use agent_host::cgroups::{CGROUP_ROOT, unified_path};
 use agent_host::{boot_state, clock};
 use agent_runtime::attempt::{Attempt, logs};
 use agent_runtime::mps;
-use agent_telemetry::health::Troubles;
+use agent_telemetry::health::NodeProblems;
 use agent_telemetry::host::is_disk_full;
-use agent_telemetry::prometheus::{Holder, Told};
+use agent_telemetry::prometheus::{NodeSnapshot, RunLabels};
 use agent_telemetry::{ForeignProcess, Sample};
 use platform_proto::agent::agent_message::Message as Up;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,15 +26,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const ASK_TOOLKIT_EVERY: Duration = Duration::from_secs(60);
-const ASK_MPS_EVERY: Duration = Duration::from_secs(10);
+const TOOLKIT_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const MPS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often members with a cap are looked at: what is over it is gone within two of these.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-const NO_ENGINE: &str = "it takes containers alone, and no container engine answers, so it can run nothing: see \
+const DOCKER_UNAVAILABLE: &str = "it takes containers alone, and no container engine answers, so it can run nothing: see \
                          platform agent doctor";
 /// In the words of PyTorch, the driver, the CUDA runtime, JAX and TensorFlow.
-const NO_MEMORY: [&str; 5] = [
+const OOM_MESSAGES: [&str; 5] = [
     "CUDA out of memory",
     "CUDA_ERROR_OUT_OF_MEMORY",
     "cudaErrorMemoryAllocation",
@@ -42,84 +42,86 @@ const NO_MEMORY: [&str; 5] = [
     "OOM when allocating tensor",
 ];
 /// A traceback fits in.
-const LAST_WORDS_BYTES: u16 = 16 << 10;
+const LOG_TAIL_BYTES: u16 = 16 << 10;
 
 impl Supervisor {
     pub(super) fn sample(&mut self) {
         if std::mem::replace(&mut self.devices.is_sampling, true) {
             return;
         }
-        self.devices.asked_at = Some(Instant::now());
-        self.ask_toolkit();
-        self.try_launch();
-        self.keep_mps();
-        let telemetry = Arc::clone(&self.parts.telemetry);
-        let events = self.parts.events.clone();
-        let ours = self.processes();
-        let runtimes = self.parts.runtimes.iter();
-        let folders: Vec<PathBuf> = runtimes.flat_map(|runtime| runtime.folders()).collect();
+        self.devices.sample_started_at = Some(Instant::now());
+        self.check_toolkit();
+        self.start_launch_probe();
+        self.ensure_mps_daemons();
+        let telemetry = Arc::clone(&self.components.telemetry);
+        let events = self.components.events.clone();
+        let roots = self.processes();
+        let runtimes = self.components.runtimes.iter();
+        let folders: Vec<PathBuf> = runtimes
+            .flat_map(|runtime| runtime.storage_folders())
+            .collect();
         tokio::task::spawn_blocking(move || {
-            let mut sample = telemetry.sample(&ours);
+            let mut sample = telemetry.sample(&roots);
             sample.full_folder = folders.into_iter().find(|folder| is_disk_full(folder));
             let _ = events.send(Event::Sampled(Box::new(sample)));
         });
     }
 
     /// Whether containers can safely have this node's devices: an upgrade changes it under our feet.
-    fn ask_toolkit(&mut self) {
-        let asked_at = self.devices.toolkit_asked_at;
-        let is_due = asked_at.is_none_or(|at| at.elapsed() >= ASK_TOOLKIT_EVERY);
+    fn check_toolkit(&mut self) {
+        let requested_at = self.devices.toolkit_checked_at;
+        let is_due = requested_at.is_none_or(|at| at.elapsed() >= TOOLKIT_CHECK_INTERVAL);
         let has_real = || {
-            let devices = self.parts.telemetry.devices();
+            let devices = self.components.telemetry.devices();
             devices.iter().any(|device| !device.simulated)
         };
         if !is_due || self.runtime(true).is_none() || !has_real() {
             return;
         }
-        self.devices.toolkit_asked_at = Some(Instant::now());
-        let events = self.parts.events.clone();
+        self.devices.toolkit_checked_at = Some(Instant::now());
+        let events = self.components.events.clone();
         tokio::spawn(async move {
-            let _ = events.send(Event::ToolkitJudged(toolkit::outdated().await));
+            let _ = events.send(Event::ToolkitChecked(toolkit::outdated().await));
         });
     }
 
     /// Has a daemon for each device whose runs had one.
-    fn keep_mps(&mut self) {
-        let Some(mps) = self.parts.mps.clone() else {
+    fn ensure_mps_daemons(&mut self) {
+        let Some(mps) = self.components.mps.clone() else {
             return;
         };
         // A container's own begins with it.
         let held = self.live_attempts();
-        let held = held.filter(|attempt| mps::holds(attempt));
+        let held = held.filter(|attempt| mps::is_active(attempt));
         let held: BTreeSet<Key> = held.map(|attempt| attempt.key()).collect();
-        for key in held.symmetric_difference(&self.devices.by_mps) {
+        for key in held.symmetric_difference(&self.devices.mps_limited) {
             self.core.enforcement_changed(*key);
         }
-        self.devices.by_mps = held;
+        self.devices.mps_limited = held;
         let last = self.devices.mps.as_ref();
-        if last.is_some_and(|(at, asking)| at.elapsed() < ASK_MPS_EVERY || !asking.is_finished()) {
+        if last.is_some_and(|(at, task)| at.elapsed() < MPS_CHECK_INTERVAL || !task.is_finished()) {
             return;
         }
         let held = self.live_attempts();
         let devices: BTreeSet<String> = held
             .filter_map(|attempt| mps::device_of(attempt).map(str::to_owned))
             .collect();
-        let asking = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             for device in devices {
-                if let Err(why) = mps.start(&device).await {
-                    tracing::warn!(device, why, "no MPS for what its runs start now");
+                if let Err(reason) = mps.start(&device).await {
+                    tracing::warn!(device, reason, "no MPS for what its runs start now");
                 }
             }
         });
-        self.devices.mps = Some((Instant::now(), asking));
+        self.devices.mps = Some((Instant::now(), task));
     }
 
-    pub(super) fn toolkit_judged(&mut self, trouble: Option<String>) {
-        self.devices.toolkit_trouble = trouble;
+    pub(super) fn on_toolkit_checked(&mut self, problem: Option<String>) {
+        self.devices.toolkit_problem = problem;
     }
 
     pub(super) fn processes(&self) -> Vec<(Key, u32)> {
-        let runtimes = self.parts.runtimes.iter();
+        let runtimes = self.components.runtimes.iter();
         let first = runtimes.flat_map(|runtime| runtime.processes());
         let hung = self
             .devices
@@ -128,14 +130,19 @@ impl Supervisor {
             .map(|hung| (hung.key, hung.process));
         let lingering = self.devices.lingering.iter();
         let left = lingering.map(|one| (one.key, one.group));
-        let apart = self.without_engine.iter().copied().chain(hung).chain(left);
+        let detached = self
+            .detached_containers
+            .iter()
+            .copied()
+            .chain(hung)
+            .chain(left);
         first
-            .chain(self.visitors.processes())
-            .chain(apart)
+            .chain(self.exec_processes.processes())
+            .chain(detached)
             .collect()
     }
 
-    pub(super) fn sampled(&mut self, sample: Sample, actions: &mut Vec<Action>) {
+    pub(super) fn on_sample(&mut self, sample: Sample, actions: &mut Vec<Action>) {
         self.devices.is_sampling = false;
         let now = Instant::now();
         if let Some(before) = self.devices.sampled_at.replace(now) {
@@ -143,15 +150,15 @@ impl Supervisor {
             let now_us = clock::now().wall_us;
             self.devices.off_platform.add(&sample, seconds, now_us);
         }
-        if self.look_for_faults(&sample) {
-            self.devices.tell_soon();
+        if self.update_faults(&sample) {
+            self.devices.report_next_sample();
         }
-        self.settle_lingering(actions);
-        self.settle_doubts(actions);
-        if let Some(board) = &self.parts.board {
-            board.put(Told {
-                node: self.parts.config.node.clone(),
-                devices: self.parts.telemetry.devices(),
+        self.resolve_lingering_exits(actions);
+        self.resolve_suspect_exits(actions);
+        if let Some(exporter) = &self.components.exporter {
+            exporter.publish(NodeSnapshot {
+                node: self.components.config.node.clone(),
+                devices: self.components.telemetry.devices(),
                 sample: sample.clone(),
                 holders: self.holders(),
                 off_platform: self.devices.off_platform.clone(),
@@ -162,80 +169,83 @@ impl Supervisor {
             .system_metrics
             .tick(attempts, self.processes(), &sample.devices);
         self.devices.window.add(sample);
-        let every = self.parts.telemetry.tell_every();
-        if self.devices.told_at.is_none_or(|told| now - told >= every)
+        let interval = self.components.telemetry.report_interval();
+        if self
+            .devices
+            .reported_at
+            .is_none_or(|reported| now - reported >= interval)
             && let Some(sample) = self.devices.window.take()
         {
-            self.devices.told_at = Some(now);
-            let begun = std::mem::take(&mut self.devices.begun);
-            self.tell(sample, &begun);
-            if !begun.is_empty() {
-                self.devices.tell_soon();
+            self.devices.reported_at = Some(now);
+            let newly_started = std::mem::take(&mut self.devices.newly_started);
+            self.publish_sample(sample, &newly_started);
+            if !newly_started.is_empty() {
+                self.devices.report_next_sample();
             }
         }
     }
 
     /// A member runs from now on, and is told of soon, for it may be short: not of the next sample, which is still of who
     /// was there before it, but of the one after that.
-    pub(super) fn begin_window(&mut self, key: Key) {
+    pub(super) fn schedule_first_metrics(&mut self, key: Key) {
         let assignment = self.core.assignment(key);
         if assignment.is_none_or(|assignment| assignment.devices.is_empty()) {
             return;
         }
-        self.devices.begun.insert(key);
-        self.devices.tell_soon();
+        self.devices.newly_started.insert(key);
+        self.devices.report_next_sample();
     }
 
     /// Whether there is news.
-    fn look_for_faults(&mut self, sample: &Sample) -> bool {
+    fn update_faults(&mut self, sample: &Sample) -> bool {
         let now = clock::now();
-        let engine = self.runtime(true);
-        let can_run = !self.parts.config.containers_only || engine.is_some();
+        let docker = self.runtime(true);
+        let can_run = !self.components.config.containers_only || docker.is_some();
         // Who is alone on their machine has nobody to keep from it.
-        let engine_trouble = engine.filter(|_| !self.devices.is_alone);
-        let engine_trouble = engine_trouble.and_then(|engine| engine.trouble());
+        let docker_problem = docker.filter(|_| !self.devices.is_standalone);
+        let docker_problem = docker_problem.and_then(|docker| docker.health_problem());
         let devices = &mut self.devices;
         devices.hung.retain(|hung| {
             let folder = Path::new("/proc").join(hung.process.to_string());
             folder.exists()
         });
-        let troubles = Troubles {
+        let problems = NodeProblems {
             hung: &devices.hung,
             container_engine: match can_run {
-                true => engine_trouble.as_deref(),
-                false => Some(NO_ENGINE),
+                true => docker_problem.as_deref(),
+                false => Some(DOCKER_UNAVAILABLE),
             },
-            container_toolkit: devices.toolkit_trouble.as_deref(),
-            launches: match devices.is_leaving {
-                true => Some(LEAVES),
-                false => devices.back_off.why(now),
+            container_toolkit: devices.toolkit_problem.as_deref(),
+            launches: match devices.is_shutting_down {
+                true => Some(SHUTDOWN_REASON),
+                false => devices.backoff.cordon_reason(now),
             },
         };
-        let is_own = |process: &ForeignProcess| devices.is_alone && process.is_of_own_user;
-        let is_news = devices.faults.look(sample, troubles, is_own, now);
-        if is_news {
-            self.keep_faults();
+        let is_own = |process: &ForeignProcess| devices.is_standalone && process.is_agent_user;
+        let changed = devices.faults.update(sample, problems, is_own, now);
+        if changed {
+            self.persist_faults();
         }
-        is_news
+        changed
     }
 
     /// Has the coordinator hear of what is wrong before it hears of anything that follows.
-    pub(super) fn tell_faults(&mut self) {
-        let told = self.devices.told.clone();
-        self.look_for_faults(&told);
-        self.tell_coordinator(told);
+    pub(super) fn report_faults(&mut self) {
+        let reported = self.devices.reported_sample.clone();
+        self.update_faults(&reported);
+        self.send_telemetry(reported);
     }
 
-    fn keep_faults(&self) {
-        let folder = &self.parts.config.data_folder;
-        if let Err(error) = boot_state::write(folder, FAULTS, &self.devices.faults) {
+    fn persist_faults(&self) {
+        let folder = &self.components.config.data_folder;
+        if let Err(error) = boot_state::write(folder, FAULTS_FILE, &self.devices.faults) {
             // A full disk is itself a fault. The next agent finds what is still wrong, and calls it new.
             tracing::warn!(%error, "cannot write down what is wrong");
         }
     }
 
     /// To the runs that hold the devices, and to the coordinator.
-    fn tell(&mut self, sample: Sample, but: &BTreeSet<Key>) {
+    fn publish_sample(&mut self, sample: Sample, excluded: &BTreeSet<Key>) {
         let at_us = clock::now().wall_us;
         // Who is still being prepared has a device, and nothing to do with how busy that was.
         let processes = self.processes();
@@ -243,7 +253,7 @@ impl Supervisor {
         let on_devices: Vec<Arc<Attempt>> = self
             .live_attempts()
             .filter(|attempt| !attempt.assignment.devices.is_empty())
-            .filter(|attempt| !but.contains(&attempt.key()) && runs(attempt.key()))
+            .filter(|attempt| !excluded.contains(&attempt.key()) && runs(attempt.key()))
             .cloned()
             .collect();
         let devices = sample.devices.clone();
@@ -256,23 +266,23 @@ impl Supervisor {
                 }
             });
         }
-        self.devices.told = sample.clone();
-        self.tell_coordinator(sample);
+        self.devices.reported_sample = sample.clone();
+        self.send_telemetry(sample);
     }
 
-    fn tell_coordinator(&mut self, sample: Sample) {
+    fn send_telemetry(&mut self, sample: Sample) {
         if let Some(outbound) = &self.outbound {
-            let mut runtimes = self.parts.runtimes.iter();
+            let mut runtimes = self.components.runtimes.iter();
             let images = runtimes.find_map(|runtime| runtime.images());
-            let news = self.devices.news_of(images);
-            let Devices {
+            let update = self.devices.image_update(images);
+            let DeviceState {
                 faults,
                 off_platform,
                 ..
             } = &self.devices;
             let at_us = clock::now().wall_us;
             let mut telemetry = convert::telemetry(sample, faults, off_platform, at_us);
-            telemetry.images = news;
+            telemetry.images = update;
             outbound.send(Up::Telemetry(telemetry));
         }
     }
@@ -284,11 +294,11 @@ impl Supervisor {
             .map(|(_, attempt)| attempt)
     }
 
-    fn holders(&self) -> BTreeMap<String, Vec<Holder>> {
-        let mut holders = BTreeMap::<String, Vec<Holder>>::new();
+    fn holders(&self) -> BTreeMap<String, Vec<RunLabels>> {
+        let mut holders = BTreeMap::<String, Vec<RunLabels>>::new();
         for attempt in self.live_attempts() {
             for device in &attempt.assignment.devices {
-                let holder = Holder::of(&attempt.assignment);
+                let holder = RunLabels::of(&attempt.assignment);
                 holders.entry(device.id.clone()).or_default().push(holder);
             }
         }
@@ -297,7 +307,7 @@ impl Supervisor {
 
     /// Whether a program that ended like this may have been ended by its device: the driver tells of an error only
     /// when it is read the next time. The end is told then.
-    pub(super) fn doubts(&mut self, key: Key, observation: &Observation) -> bool {
+    pub(super) fn defer_suspect_exit(&mut self, key: Key, observation: &Observation) -> bool {
         let is_crash = match observation {
             Observation::Ended { exit, .. } => match exit {
                 Exit::Exited { code } => *code != 0,
@@ -306,16 +316,16 @@ impl Supervisor {
             },
             _ => false,
         };
-        let is_doubtful = is_crash && self.holds_real_device(key);
-        if is_doubtful {
-            self.devices.doubted.push(Doubted {
+        let is_suspect = is_crash && self.holds_real_device(key);
+        if is_suspect {
+            self.devices.suspect_exits.push(SuspectExit {
                 key,
                 observation: observation.clone(),
                 at: Instant::now(),
             });
             self.sample();
         }
-        is_doubtful
+        is_suspect
     }
 
     pub(super) fn holds_real_device(&self, key: Key) -> bool {
@@ -324,22 +334,28 @@ impl Supervisor {
         devices.any(|device| !device.simulated)
     }
 
-    fn settle_doubts(&mut self, actions: &mut Vec<Action>) {
-        let asked_at = self.devices.asked_at;
-        let is_settled = |doubted: &mut Doubted| asked_at.is_some_and(|asked| asked >= doubted.at);
-        let settled: Vec<Doubted> = self.devices.doubted.extract_if(.., is_settled).collect();
-        if !self.devices.doubted.is_empty() {
+    fn resolve_suspect_exits(&mut self, actions: &mut Vec<Action>) {
+        let requested_at = self.devices.sample_started_at;
+        let is_settled = |suspect: &mut SuspectExit| {
+            requested_at.is_some_and(|requested| requested >= suspect.at)
+        };
+        let settled: Vec<SuspectExit> = self
+            .devices
+            .suspect_exits
+            .extract_if(.., is_settled)
+            .collect();
+        if !self.devices.suspect_exits.is_empty() {
             self.sample();
         }
-        for doubted in settled {
-            let assignment = self.core.assignment(doubted.key);
+        for suspect in settled {
+            let assignment = self.core.assignment(suspect.key);
             let devices: Vec<&str> = assignment
                 .into_iter()
                 .flat_map(|assignment| &assignment.devices)
                 .map(|device| device.id.as_str())
                 .collect();
             let cause = self.devices.faults.explain(&devices, clock::now());
-            let observation = match (doubted.observation, cause) {
+            let observation = match (suspect.observation, cause) {
                 (Observation::Ended { at, .. }, Some(cause)) => Observation::Ended {
                     exit: Exit::Lost {
                         message: format!("a device failed under it: {cause}"),
@@ -347,22 +363,22 @@ impl Supervisor {
                     at,
                 },
                 (Observation::Ended { exit, at }, None) => Observation::Ended {
-                    exit: self.refused_memory(doubted.key).unwrap_or(exit),
+                    exit: self.detect_cap_oom(suspect.key).unwrap_or(exit),
                     at,
                 },
                 (observation, _) => observation,
             };
-            self.told(doubted.key, observation, actions);
+            self.apply_observation(suspect.key, observation, actions);
         }
     }
 
     /// Somebody lives whose devices may be capped: from now on it is looked at, and the driver is asked to hold it.
-    pub(super) fn begin_caps(&mut self, key: Key) {
+    pub(super) fn enforce_caps(&mut self, key: Key) {
         let Some(assignment) = self.core.assignment(key) else {
             return;
         };
-        let telemetry = &self.parts.telemetry;
-        let mut is_by_driver = true;
+        let telemetry = &self.components.telemetry;
+        let mut driver_enforces = true;
         let mut capped = Vec::new();
         for device in assignment
             .devices
@@ -370,22 +386,22 @@ impl Supervisor {
             .filter(|device| device.memory_mib > 0)
         {
             if let Some(cap) = telemetry.memory_cap(&device.id) {
-                is_by_driver &= cap == MemoryCap::ControlGroup;
+                driver_enforces &= cap == MemoryCap::ControlGroup;
                 capped.push((device.id.clone(), device.memory_mib));
             }
         }
         let ids = capped.iter().map(|(device, _)| device.clone());
         self.devices.capped.extend(ids);
-        if capped.is_empty() || !is_by_driver {
+        if capped.is_empty() || !driver_enforces {
             return;
         }
         let Some((_, root)) = self.processes().into_iter().find(|(own, _)| *own == key) else {
             return;
         };
-        let telemetry = Arc::clone(&self.parts.telemetry);
-        let events = self.parts.events.clone();
+        let telemetry = Arc::clone(&self.components.telemetry);
+        let events = self.components.events.clone();
         tokio::task::spawn_blocking(move || {
-            let Some(group) = control_group_of(root, key) else {
+            let Some(group) = cgroup_of(root, key) else {
                 return;
             };
             let limit = |(device, limit_mib): &(String, u64)| {
@@ -395,87 +411,93 @@ impl Supervisor {
                 Ok(()) => {
                     let _ = events.send(Event::MemoryLimited(key));
                 }
-                Err(why) => {
-                    tracing::warn!(run = %key, why, "the driver does not hold it to its memory: it is watched alone");
+                Err(reason) => {
+                    tracing::warn!(run = %key, reason, "the driver does not hold it to its memory: it is watched alone");
                 }
             }
         });
     }
 
-    pub(super) fn memory_limited(&mut self, key: Key) {
+    pub(super) fn on_memory_limited(&mut self, key: Key) {
         if self.core.assignment(key).is_some() {
-            self.devices.limited.insert(key);
+            self.devices.driver_limited.insert(key);
             self.core.enforcement_changed(key);
         }
     }
 
     pub(super) fn forget_caps(&mut self, key: Key) {
-        self.devices.limited.remove(&key);
-        self.devices.most_held_mib.remove(&key);
+        self.devices.driver_limited.remove(&key);
+        self.devices.peak_memory_mib.remove(&key);
     }
 
-    pub(super) fn look_at_memory(&mut self) {
-        if std::mem::replace(&mut self.devices.is_looking, true) {
+    pub(super) fn poll_memory(&mut self) {
+        if std::mem::replace(&mut self.devices.is_polling_memory, true) {
             return;
         }
-        let telemetry = Arc::clone(&self.parts.telemetry);
-        let events = self.parts.events.clone();
-        let (ours, devices) = (self.processes(), self.devices.capped.clone());
+        let telemetry = Arc::clone(&self.components.telemetry);
+        let events = self.components.events.clone();
+        let (roots, devices) = (self.processes(), self.devices.capped.clone());
         tokio::task::spawn_blocking(move || {
-            let held = telemetry.held_memory(&ours, devices).unwrap_or_default();
-            let _ = events.send(Event::MemoryHeld(held));
+            let held = telemetry.held_memory(&roots, devices).unwrap_or_default();
+            let _ = events.send(Event::MemoryPolled(held));
         });
     }
 
-    pub(super) fn memory_held(&mut self, held: &[HeldMemory], actions: &mut Vec<Action>) {
-        self.devices.is_looking = false;
-        for one in held {
-            let most_mib = self.devices.most_held_mib.entry(one.key).or_default();
-            *most_mib = one.memory_mib.max(*most_mib);
+    pub(super) fn on_memory_polled(
+        &mut self,
+        held: &[DeviceMemoryUsage],
+        actions: &mut Vec<Action>,
+    ) {
+        self.devices.is_polling_memory = false;
+        for usage in held {
+            let peak_mib = self.devices.peak_memory_mib.entry(usage.key).or_default();
+            *peak_mib = usage.memory_mib.max(*peak_mib);
         }
         self.devices.capped = self.core.capped_devices();
-        actions.extend(self.core.hold_to_caps(held, clock::now()));
+        actions.extend(self.core.enforce_memory_caps(held, clock::now()));
     }
 
     /// How the caps on device memory are enforced for a member, and what that does not cover; nothing without one.
     pub(super) fn cap_enforcement(&self, assignment: &Assignment) -> Option<String> {
-        let cap = cap_of(assignment)?;
-        let (how, beside) = self.holds_to(cap, assignment.key);
-        Some(words(cap.memory_mib, how, beside))
+        let cap = capped_device(assignment)?;
+        let (mechanism, enforcer) = self.cap_mechanism(cap, assignment.key);
+        Some(describe_cap(cap.memory_mib, mechanism, enforcer))
     }
 
-    fn holds_to(&self, cap: &GrantedDevice, key: Key) -> (Option<MemoryCap>, Beside) {
-        let telemetry = &self.parts.telemetry;
+    fn cap_mechanism(&self, cap: &GrantedDevice, key: Key) -> (Option<MemoryCap>, CapEnforcer) {
+        let telemetry = &self.components.telemetry;
         let is_whole = |device: &Device| device.id == cap.id && device.memory_mib <= cap.memory_mib;
-        let how = match telemetry.memory_cap(&cap.id) {
+        let mechanism = match telemetry.memory_cap(&cap.id) {
             // Whoever has a part of an instance could take all of it.
             Some(MemoryCap::Slice) if !telemetry.devices().iter().any(is_whole) => {
                 Some(MemoryCap::Watch)
             }
-            how => how,
+            mechanism => mechanism,
         };
         let attempt = self.attempts.get(&key);
-        let beside = if self.devices.limited.contains(&key) {
-            Beside::Driver
-        } else if self.parts.mps.is_some() && attempt.is_some_and(|attempt| mps::holds(attempt)) {
-            Beside::Mps
+        let enforcer = if self.devices.driver_limited.contains(&key) {
+            CapEnforcer::Driver
+        } else if self.components.mps.is_some()
+            && attempt.is_some_and(|attempt| mps::is_active(attempt))
+        {
+            CapEnforcer::Mps
         } else {
-            Beside::Nobody
+            CapEnforcer::AgentOnly
         };
-        (how, beside)
+        (mechanism, enforcer)
     }
 
     /// How a member ended that the driver refused more memory than its cap allows: no look finds it above that, and
     /// its program says only that there was no more.
-    fn refused_memory(&self, key: Key) -> Option<Exit> {
-        let cap = cap_of(self.core.assignment(key)?)?;
-        let is_refused = match self.holds_to(cap, key) {
-            (Some(MemoryCap::Slice), _) | (Some(_), Beside::Driver | Beside::Mps) => true,
-            (_, Beside::Nobody) | (None, _) => false,
+    fn detect_cap_oom(&self, key: Key) -> Option<Exit> {
+        let cap = capped_device(self.core.assignment(key)?)?;
+        let is_hard_limit = match self.cap_mechanism(cap, key) {
+            (Some(MemoryCap::Slice), _) | (Some(_), CapEnforcer::Driver | CapEnforcer::Mps) => true,
+            (_, CapEnforcer::AgentOnly) | (None, _) => false,
         };
-        let last = || logs::tail(&self.attempts.get(&key)?.log(), LAST_WORDS_BYTES).ok();
-        (is_refused && says_no_memory(&last()?)).then(|| {
-            let held_mib = self.devices.most_held_mib.get(&key).copied().unwrap_or(0);
+        let log_tail = || logs::tail(&self.attempts.get(&key)?.log(), LOG_TAIL_BYTES).ok();
+        (is_hard_limit && contains_oom_message(&log_tail()?)).then(|| {
+            let held_mib = self.devices.peak_memory_mib.get(&key).copied().unwrap_or(0);
             Exit::OutOfMemory {
                 message: format!(
                     "exceeded GPU memory cap: used {held_mib} MiB of GPU {} and wanted more, allowed {} MiB",
@@ -487,35 +509,37 @@ impl Supervisor {
 }
 
 /// A device of whose memory it has a part.
-fn cap_of(assignment: &Assignment) -> Option<&GrantedDevice> {
+fn capped_device(assignment: &Assignment) -> Option<&GrantedDevice> {
     let mut devices = assignment.devices.iter();
     devices.find(|device| device.memory_mib > 0)
 }
 
 /// Whether a program's last words are that a GPU has no more memory for it.
-fn says_no_memory(last: &[u8]) -> bool {
-    let last = String::from_utf8_lossy(last);
-    NO_MEMORY.iter().any(|words| last.contains(words))
+fn contains_oom_message(log_tail: &[u8]) -> bool {
+    let log_tail = String::from_utf8_lossy(log_tail);
+    OOM_MESSAGES
+        .iter()
+        .any(|message| log_tail.contains(message))
 }
 
 /// Who holds a member to its caps beside the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Beside {
-    Nobody,
+enum CapEnforcer {
+    AgentOnly,
     Driver,
     Mps,
 }
 
-fn words(cap_mib: u64, how: Option<MemoryCap>, beside: Beside) -> String {
-    let how = match (how, beside) {
+fn describe_cap(cap_mib: u64, mechanism: Option<MemoryCap>, enforcer: CapEnforcer) -> String {
+    let mechanism = match (mechanism, enforcer) {
         (None, _) => "not enforced on simulated devices",
         (Some(MemoryCap::Slice), _) => "enforced by its own MIG instance",
-        (Some(_), Beside::Driver) => "enforced by the driver for its control group",
-        (Some(_), Beside::Mps) => {
+        (Some(_), CapEnforcer::Driver) => "enforced by the driver for its control group",
+        (Some(_), CapEnforcer::Mps) => {
             "enforced by MPS for each of its processes that leaves its CUDA_MPS_ variables alone, and by watching"
         }
         // Also until the driver has taken the limit, and where it refused it.
-        (Some(_), Beside::Nobody) => {
+        (Some(_), CapEnforcer::AgentOnly) => {
             "enforced by watching: what is over it is ended, and may have held more for 0.2 s"
         }
     };
@@ -524,25 +548,25 @@ fn words(cap_mib: u64, how: Option<MemoryCap>, beside: Beside) -> String {
         reason = "a device has far less than 2^52 MiB"
     )]
     let gib = (cap_mib as f64 / 1024.0 * 10_000.0).round() / 10_000.0;
-    format!("device memory cap {gib} GiB, {how}")
+    format!("device memory cap {gib} GiB, {mechanism}")
 }
 
 /// The folder of the control group that holds this process, if that is its member's alone.
-fn control_group_of(process: u32, key: Key) -> Option<PathBuf> {
+fn cgroup_of(process: u32, key: Key) -> Option<PathBuf> {
     let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
-    let folder = own_group(&groups, key)?;
+    let folder = exclusive_cgroup(&groups, key)?;
     folder.is_dir().then_some(folder)
 }
 
-fn own_group(groups: &str, key: Key) -> Option<PathBuf> {
-    let path = in_tree(groups)?;
+fn exclusive_cgroup(groups: &str, key: Key) -> Option<PathBuf> {
+    let path = unified_path(groups)?;
     let name = path.rsplit('/').next()?;
     let is_container = |id: &str| id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let of_container = name
+    let container_id = name
         .strip_prefix("docker-")
         .and_then(|name| name.strip_suffix(".scope"));
-    let is_own = name.ends_with(&format!(".{key}")) || is_container(of_container.unwrap_or(name));
-    is_own.then(|| Path::new(TREE).join(path))
+    let is_own = name.ends_with(&format!(".{key}")) || is_container(container_id.unwrap_or(name));
+    is_own.then(|| Path::new(CGROUP_ROOT).join(path))
 }
 
 #[cfg(test)]
@@ -550,37 +574,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_coordinator_forgets_no_images_because_an_agent_does_not_know_them_yet() {
-        let mut devices = Devices::default();
-        let mut told = |images: Option<&[&str]>| {
+    fn reports_images_only_when_known_and_changed() {
+        let mut devices = DeviceState::default();
+        let mut reported = |images: Option<&[&str]>| {
             let images = images.map(|names| names.iter().map(|name| (*name).to_owned()));
-            let news = devices.news_of(images.map(|names| Arc::new(names.collect())));
-            news.map(|news| news.names)
+            let update = devices.image_update(images.map(|names| Arc::new(names.collect())));
+            update.map(|update| update.names)
         };
-        assert_eq!(told(None), None);
-        assert_eq!(told(Some(&["a:1"])), Some(vec!["a:1".to_owned()]));
-        assert_eq!(told(Some(&["a:1"])), None);
-        assert_eq!(told(None), None);
-        assert_eq!(told(Some(&[])), Some(Vec::new()));
+        assert_eq!(reported(None), None);
+        assert_eq!(reported(Some(&["a:1"])), Some(vec!["a:1".to_owned()]));
+        assert_eq!(reported(Some(&["a:1"])), None);
+        assert_eq!(reported(None), None);
+        assert_eq!(reported(Some(&[])), Some(Vec::new()));
     }
 
     #[test]
-    fn a_control_group_is_limited_only_where_nothing_else_is_in_it() {
+    fn limits_only_cgroups_exclusive_to_the_rank() {
         let key: Key = "run-17-1-0".parse().unwrap();
         let id = "5e".repeat(32);
-        let own = |line: &str| own_group(line, key);
-        let folder = |path: &str| Some(Path::new(TREE).join(path));
+        let own = |line: &str| exclusive_cgroup(line, key);
+        let folder = |path: &str| Some(Path::new(CGROUP_ROOT).join(path));
         let scope = format!("system.slice/docker-{id}.scope");
         assert_eq!(own(&format!("0::/{scope}\n")), folder(&scope));
         assert_eq!(
             own(&format!("0::/docker/{id}")),
             folder(&format!("docker/{id}"))
         );
-        for place in [
+        for parent in [
             "engineersofai-platform",
             "system.slice/platform-watchdog.service",
         ] {
-            let group = format!("{place}/0f5e1c2a.run-17-1-0");
+            let group = format!("{parent}/0f5e1c2a.run-17-1-0");
             assert_eq!(own(&format!("0::/{group}")), folder(&group));
         }
         for shared in [
@@ -595,39 +619,39 @@ mod tests {
     }
 
     #[test]
-    fn a_cap_says_how_it_is_enforced_and_what_that_does_not_cover() {
+    fn describes_each_cap_enforcement_mode() {
         use MemoryCap::{ControlGroup, Slice, Watch};
         let watching = "device memory cap 1 GiB, enforced by watching: what is over it is ended, and may have held more for 0.2 s";
         let table = [
             (
                 20_480,
                 Some(Slice),
-                Beside::Nobody,
+                CapEnforcer::AgentOnly,
                 "device memory cap 20 GiB, enforced by its own MIG instance",
             ),
             (
                 7_680,
                 Some(ControlGroup),
-                Beside::Driver,
+                CapEnforcer::Driver,
                 "device memory cap 7.5 GiB, enforced by the driver for its control group",
             ),
-            (1_024, Some(ControlGroup), Beside::Nobody, watching),
-            (1_024, Some(Watch), Beside::Nobody, watching),
+            (1_024, Some(ControlGroup), CapEnforcer::AgentOnly, watching),
+            (1_024, Some(Watch), CapEnforcer::AgentOnly, watching),
             (
                 1_024,
                 Some(Watch),
-                Beside::Mps,
+                CapEnforcer::Mps,
                 "device memory cap 1 GiB, enforced by MPS for each of its processes that leaves its CUDA_MPS_ variables alone, and by watching",
             ),
             (
                 1_024,
                 None,
-                Beside::Nobody,
+                CapEnforcer::AgentOnly,
                 "device memory cap 1 GiB, not enforced on simulated devices",
             ),
         ];
-        for (cap_mib, how, beside, expected) in table {
-            assert_eq!(words(cap_mib, how, beside), expected);
+        for (cap_mib, mechanism, enforcer, expected) in table {
+            assert_eq!(describe_cap(cap_mib, mechanism, enforcer), expected);
         }
     }
 }

@@ -5,7 +5,7 @@ use super::event::Event;
 use super::state::{Supervisor, runtime_name};
 use crate::config::AgentError;
 use agent_core::{Action, Key, Observation, Signal};
-use agent_docker::{DockerRuntime, engine_ended_it, known_without_engine};
+use agent_docker::{DockerRuntime, inspect_without_daemon, stopped_by_daemon};
 use agent_host::clock;
 use agent_runtime::Runtime as _;
 use agent_runtime::attempt::{Attempt, records};
@@ -13,92 +13,95 @@ use std::sync::Arc;
 
 impl Supervisor {
     /// What is known of attempts in containers without their engine: that they were started. Some may have ended well since.
-    pub(super) fn adopt_without_engine(
+    pub(super) fn adopt_without_docker(
         &mut self,
         attempts: &[Arc<Attempt>],
     ) -> Result<Vec<(Key, Observation)>, AgentError> {
         let mut observed = Vec::new();
-        for attempt in attempts.iter().filter(|one| runtime_name(one) == "docker") {
-            let known = known_without_engine(&attempt.folder);
-            if let Some((seen, process)) = known.map_err(AgentError::Adoption)? {
-                observed.push((attempt.key(), seen));
-                self.without_engine
+        for attempt in attempts
+            .iter()
+            .filter(|candidate| runtime_name(candidate) == "docker")
+        {
+            let known = inspect_without_daemon(&attempt.folder);
+            if let Some((observation, process)) = known.map_err(AgentError::Adoption)? {
+                observed.push((attempt.key(), observation));
+                self.detached_containers
                     .extend(process.map(|process| (attempt.key(), process)));
             }
         }
         Ok(observed)
     }
 
-    fn live_in_containers(&self) -> Vec<Arc<Attempt>> {
+    fn live_container_attempts(&self) -> Vec<Arc<Attempt>> {
         let live = self.live_attempts();
-        live.filter(|one| runtime_name(one) == "docker")
+        live.filter(|candidate| runtime_name(candidate) == "docker")
             .cloned()
             .collect()
     }
 
     /// Has an engine that was away say what became of the containers that it ran.
-    pub(super) fn take_over_from(&self, runtime: Arc<DockerRuntime>) {
-        let own = self.live_in_containers();
-        let events = self.parts.events.clone();
+    pub(super) fn reconcile_containers(&self, runtime: Arc<DockerRuntime>) {
+        let attempts = self.live_container_attempts();
+        let events = self.components.events.clone();
         tokio::spawn(async move {
-            let found = runtime.adopt_patiently(own).await;
-            let _ = events.send(Event::EngineReady(runtime, found));
+            let observations = runtime.adopt_with_retry(attempts).await;
+            let _ = events.send(Event::DockerReady(runtime, observations));
         });
     }
 
     /// Nobody waits any longer to hear how those ended that are not there any more.
-    pub(super) fn give_up_engine(&mut self, actions: &mut Vec<Action>) {
-        for attempt in self.live_in_containers() {
-            if let Ok(Some((_, None))) = known_without_engine(&attempt.folder) {
-                self.ended_by_engine(attempt.key(), actions);
+    pub(super) fn on_docker_timeout(&mut self, actions: &mut Vec<Action>) {
+        for attempt in self.live_container_attempts() {
+            if let Ok(Some((_, None))) = inspect_without_daemon(&attempt.folder) {
+                self.mark_container_lost(attempt.key(), actions);
             }
         }
     }
 
-    fn ended_by_engine(&mut self, key: Key, actions: &mut Vec<Action>) {
-        let seen = Observation::Ended {
-            exit: engine_ended_it(),
+    fn mark_container_lost(&mut self, key: Key, actions: &mut Vec<Action>) {
+        let observation = Observation::Ended {
+            exit: stopped_by_daemon(),
             at: clock::now(),
         };
-        self.observe(key, seen, actions);
+        self.observe(key, observation, actions);
     }
 
     /// This node runs containers from now on, and this became of those that there were.
-    pub(super) fn take_engine(
+    pub(super) fn on_docker_ready(
         &mut self,
         runtime: Arc<DockerRuntime>,
-        found: Vec<(Key, Observation)>,
+        observations: Vec<(Key, Observation)>,
         actions: &mut Vec<Action>,
     ) {
         tracing::info!("this node runs containers from now on");
-        self.parts
+        self.components
             .runtimes
             .push(Arc::<DockerRuntime>::clone(&runtime));
-        self.tell_watchdog();
-        self.without_engine.clear();
+        self.update_watchdog();
+        self.detached_containers.clear();
         // Its start was written down, and never came to be.
-        for attempt in self.live_in_containers() {
-            if !found.iter().any(|(key, _)| *key == attempt.key()) {
-                self.ended_by_engine(attempt.key(), actions);
+        for attempt in self.live_container_attempts() {
+            if !observations.iter().any(|(key, _)| *key == attempt.key()) {
+                self.mark_container_lost(attempt.key(), actions);
             }
         }
-        for (key, seen) in found {
+        for (key, observation) in observations {
             let Some(attempt) = self.attempts.get(&key) else {
                 runtime.forget(key);
                 continue;
             };
-            if matches!(seen, Observation::Ended { .. }) {
-                self.observe(key, seen, actions);
+            if matches!(observation, Observation::Ended { .. }) {
+                self.observe(key, observation, actions);
                 continue;
             }
             // It could not be told meanwhile.
             if records::stop_cause(attempt).is_some() {
                 runtime.signal(key, Signal::Terminate);
             }
-            self.begin_caps(key);
+            self.enforce_caps(key);
         }
         // What a node can do is said at the beginning of a session.
-        self.hello_is_true = false;
+        self.hello_is_current = false;
         self.outbound = None;
     }
 }

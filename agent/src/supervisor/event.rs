@@ -2,9 +2,9 @@
 
 use super::activity;
 use crate::relay::RelayEvent;
-use crate::serving::Answers;
+use crate::serving::EndpointUpdate;
 use crate::session::SessionEvent;
-use agent_core::{HeldMemory, Key, Observation};
+use agent_core::{DeviceMemoryUsage, Key, Observation};
 use agent_docker::DockerRuntime;
 use agent_runtime::attempt::LaunchFailure;
 use agent_telemetry::Sample;
@@ -24,27 +24,27 @@ pub(crate) enum Event {
     /// Of what journals say, and how much of them is stored.
     Relay(RelayEvent),
     /// A workload that serves is ready, or no longer.
-    Answers(Answers),
+    EndpointChanged(EndpointUpdate),
     /// The signs of progress of the running workloads.
     ActivityPolled(BTreeMap<Key, activity::Fingerprint>),
     /// A reading of the node and its devices.
     Sampled(Box<Sample>),
     /// Why containers cannot safely have devices here, if so.
-    ToolkitJudged(Option<String>),
+    ToolkitChecked(Option<String>),
     /// How much GPU memory members with a cap use.
-    MemoryHeld(Vec<HeldMemory>),
+    MemoryPolled(Vec<DeviceMemoryUsage>),
     /// The driver now enforces a member's GPU memory caps.
     MemoryLimited(Key),
     /// A member was killed, but this process of it hangs in the kernel.
-    Hangs { key: Key, process: u32 },
+    ProcessHung { key: Key, process: u32 },
     /// A container engine answers that was away when the agent started.
-    EngineFound(Arc<DockerRuntime>),
+    DockerConnected(Arc<DockerRuntime>),
     /// No container engine has answered for too long.
-    EngineAway,
+    DockerTimedOut,
     /// Result of the test launch that follows a failed launch.
-    Tried(Result<(), LaunchFailure>),
+    LaunchProbed(Result<(), LaunchFailure>),
     /// A container engine that came late has told what became of the agent's containers.
-    EngineReady(Arc<DockerRuntime>, Vec<(Key, Observation)>),
+    DockerReady(Arc<DockerRuntime>, Vec<(Key, Observation)>),
 }
 
 impl From<SessionEvent> for Event {
@@ -59,8 +59,8 @@ impl From<RelayEvent> for Event {
     }
 }
 
-impl From<Answers> for Event {
-    fn from(answers: Answers) -> Self {
-        Self::Answers(answers)
+impl From<EndpointUpdate> for Event {
+    fn from(update: EndpointUpdate) -> Self {
+        Self::EndpointChanged(update)
     }
 }

@@ -3,12 +3,12 @@
 //!
 //! The connection ends with the member at the latest.
 
-use super::port_forward::reach;
+use super::port_forward::forward_port;
 use crate::session::Client;
 use agent_core::Key;
 use agent_runtime::Runtime;
 use agent_runtime::attempt::Attempt;
-use agent_runtime::exec::{Ending, Program, Size, Visit, new_mark};
+use agent_runtime::exec::{CleanupGuard, ExecCommand, ExecSession, TerminalSize, new_session_id};
 use futures::StreamExt;
 use platform_proto::agent as wire;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,38 +23,38 @@ use wire::inward::Part as In;
 use wire::outward::Part as Out;
 
 /// Most pieces of output in flight to a slow reader; beyond it the program blocks.
-const IN_FLIGHT: usize = 16;
+const OUTPUT_QUEUE_CAPACITY: usize = 16;
 /// Interval of empty messages, by which a vanished client is detected.
-const BEAT_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Programs that users have started beside members: the GPU memory they hold counts as their run's.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Visitors(Arc<Mutex<BTreeMap<u32, Key>>>);
+pub(super) struct ExecProcesses(Arc<Mutex<BTreeMap<u32, Key>>>);
 
-impl Visitors {
-    fn all(&self) -> std::sync::MutexGuard<'_, BTreeMap<u32, Key>> {
+impl ExecProcesses {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u32, Key>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn processes(&self) -> Vec<(Key, u32)> {
-        let all = self.all();
+        let all = self.lock();
         all.iter().map(|(process, key)| (*key, *process)).collect()
     }
 
-    fn remember(&self, process: Option<u32>, key: Key) -> Ending {
+    fn register(&self, process: Option<u32>, key: Key) -> CleanupGuard {
         let Some(process) = process else {
-            return Ending::without();
+            return CleanupGuard::noop();
         };
-        self.all().insert(process, key);
-        let visitors = self.clone();
-        Ending::with(move || {
-            visitors.all().remove(&process);
+        self.lock().insert(process, key);
+        let exec_processes = self.clone();
+        CleanupGuard::new(move || {
+            exec_processes.lock().remove(&process);
         })
     }
 }
 
 /// The member that somebody is connected with.
-pub(super) struct Destination {
+pub(super) struct ExecTarget {
     pub(super) attempt: Arc<Attempt>,
     pub(super) runtime: Arc<dyn Runtime>,
     /// First processes of the member and of programs started beside it.
@@ -67,55 +67,58 @@ pub(super) struct Destination {
 pub(super) async fn serve(
     mut client: Client,
     request: wire::VisitRequest,
-    to: Result<Destination, String>,
-    visitors: Visitors,
+    target: Result<ExecTarget, String>,
+    exec_processes: ExecProcesses,
 ) {
-    let (up, queue) = mpsc::channel(IN_FLIGHT);
+    let (outbound, queue) = mpsc::channel(OUTPUT_QUEUE_CAPACITY);
     let first = wire::Outward {
         request: request.request,
         part: None,
     };
     // A queue that is empty takes it.
-    let _ = up.try_send(first);
-    let mut inward = match client.visit(ReceiverStream::new(queue)).await {
-        Ok(answer) => answer.into_inner(),
+    let _ = outbound.try_send(first);
+    let mut inbound = match client.visit(ReceiverStream::new(queue)).await {
+        Ok(response) => response.into_inner(),
         Err(status) => {
             tracing::warn!(%status, "a visitor is not led in: the coordinator does not answer");
             return;
         }
     };
-    let ended = to.as_ref().map(|to| to.ended.clone()).unwrap_or_default();
-    let led = async {
-        let to = to?;
-        let visit = open(&to, &request).await?;
-        let _known = visitors.remember(visit.process, to.attempt.key());
-        carry(visit, &mut inward, &up).await;
+    let ended = target
+        .as_ref()
+        .map(|target| target.ended.clone())
+        .unwrap_or_default();
+    let forwarded = async {
+        let target = target?;
+        let session = open(&target, &request).await?;
+        let _registration = exec_processes.register(session.process, target.attempt.key());
+        forward(session, &mut inbound, &outbound).await;
         Ok::<_, String>(())
     };
-    let led = tokio::select! {
-        led = led => led,
+    let forwarded = tokio::select! {
+        forwarded = forwarded => forwarded,
         () = ended.cancelled() => Err("the run has ended".to_owned()),
     };
-    if let Err(refusal) = led {
-        let _ = up.send(part(Out::Refusal(refusal))).await;
+    if let Err(error) = forwarded {
+        let _ = outbound.send(part(Out::Refusal(error))).await;
     }
-    drop(up);
+    drop(outbound);
     // Whoever lets go of a call takes back what is still under way.
-    while let Ok(Some(_)) = inward.message().await {}
+    while let Ok(Some(_)) = inbound.message().await {}
 }
 
-async fn open(to: &Destination, request: &wire::VisitRequest) -> Result<Visit, String> {
+async fn open(target: &ExecTarget, request: &wire::VisitRequest) -> Result<ExecSession, String> {
     if request.command.is_empty() {
         let port = u16::try_from(request.port).map_err(|_| "there is no such port".to_owned())?;
-        return reach(to.processes.clone(), port).await;
+        return forward_port(target.processes.clone(), port).await;
     }
-    let program = Program {
+    let program = ExecCommand {
         command: request.command.clone(),
         terminal: request.terminal.clone(),
-        mark: new_mark(&to.attempt.folder),
+        session_id: new_session_id(&target.attempt.folder),
     };
-    let attempt = Arc::clone(&to.attempt);
-    to.runtime.start_beside(attempt, program).await
+    let attempt = Arc::clone(&target.attempt);
+    target.runtime.exec(attempt, program).await
 }
 
 fn part(part: Out) -> wire::Outward {
@@ -126,20 +129,20 @@ fn part(part: Out) -> wire::Outward {
 }
 
 /// Until the program has ended and all that it wrote is sent, or nobody is there any more to read it.
-async fn carry(
-    visit: Visit,
-    inward: &mut tonic::Streaming<wire::Inward>,
-    up: &mpsc::Sender<wire::Outward>,
+async fn forward(
+    session: ExecSession,
+    inbound: &mut tonic::Streaming<wire::Inward>,
+    outbound: &mpsc::Sender<wire::Outward>,
 ) {
-    let Visit {
+    let ExecSession {
         input,
         mut output,
         resize,
         ..
-    } = visit;
+    } = session;
     let reading = async {
         let mut input = Some(input);
-        while let Ok(Some(message)) = inward.message().await {
+        while let Ok(Some(message)) = inbound.message().await {
             match message.part {
                 Some(In::Input(bytes)) => {
                     if let Some(input) = &mut input {
@@ -153,23 +156,23 @@ async fn carry(
                         let _ = input.shutdown().await;
                     }
                 }
-                Some(In::Terminal(terminal)) => resize(Size::from(&terminal)),
+                Some(In::Terminal(terminal)) => resize(TerminalSize::from(&terminal)),
                 None => {}
             }
         }
     };
     let writing = async {
-        let mut beat = tokio::time::interval(BEAT_EVERY);
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut keepalive = tokio::time::interval(KEEPALIVE_INTERVAL);
+        keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let message = tokio::select! {
-                piece = output.next() => match piece {
-                    Some(piece) => part(piece),
+                chunk = output.next() => match chunk {
+                    Some(chunk) => part(chunk),
                     None => return,
                 },
-                _ = beat.tick() => wire::Outward::default(),
+                _ = keepalive.tick() => wire::Outward::default(),
             };
-            if up.send(message).await.is_err() {
+            if outbound.send(message).await.is_err() {
                 return;
             }
         }

@@ -5,29 +5,29 @@ use agent_host::clock;
 use std::path::Path;
 use std::time::Duration;
 
-pub(crate) const STANDING: &str = "lease.json";
+pub(crate) const LEASE_FILE: &str = "lease.json";
 /// For an agent that cannot read how long its lease holds: so soon a coordinator that is there has renewed it.
-const UNKNOWN_LEASE: Duration = Duration::from_secs(10);
+const FALLBACK_LEASE: Duration = Duration::from_secs(10);
 
 /// What the agent keeps about its coordinator, in `lease.json`.
 #[derive(Debug, Default, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct LeaseRecord {
     pub(super) boot_id: String,
     pub(super) session_epoch: u64,
     pub(super) lease: Option<Lease>,
 }
 
-impl Standing {
+impl LeaseRecord {
     pub(super) fn read(folder: &Path, boot_id: &str) -> Self {
-        let path = folder.join(STANDING);
+        let path = folder.join(LEASE_FILE);
         // An empty one is what a crash of the machine leaves, which has ended all that a lease could fence.
         let bytes = match std::fs::read(&path) {
             Ok(bytes) if !bytes.is_empty() => bytes,
             _ => return Self::default(),
         };
         serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-            tracing::error!(path = %path.display(), %error, "the disk has damaged the node's lease: unless a coordinator answers within {UNKNOWN_LEASE:?}, what runs here is stopped, for it may have been started elsewhere");
-            let length_us = UNKNOWN_LEASE.as_micros() as u64;
+            tracing::error!(path = %path.display(), %error, "the disk has damaged the node's lease: unless a coordinator answers within {FALLBACK_LEASE:?}, what runs here is stopped, for it may have been started elsewhere");
+            let length_us = FALLBACK_LEASE.as_micros() as u64;
             let end_us = clock::now().boottime_us.saturating_add(length_us);
             Self {
                 boot_id: boot_id.to_owned(),
@@ -43,11 +43,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_damaged_lease_is_none_for_ever_but_a_short_one() {
+    fn corrupt_lease_file_yields_short_lease() {
         let folder = tempfile::tempdir().unwrap();
-        let read = || Standing::read(folder.path(), "b");
-        assert_eq!(read(), Standing::default());
-        std::fs::write(folder.path().join(STANDING), "{\"boot_id\":\"b\",\"sess").unwrap();
+        let read = || LeaseRecord::read(folder.path(), "b");
+        assert_eq!(read(), LeaseRecord::default());
+        std::fs::write(folder.path().join(LEASE_FILE), "{\"boot_id\":\"b\",\"sess").unwrap();
         let lease = read().lease.unwrap();
         assert!(lease.end_us <= clock::now().boottime_us + lease.length_us);
         assert_eq!(lease.length_us, 10_000_000);

@@ -9,15 +9,15 @@ use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
 
 /// Readers of logs at once.
-const LOG_READERS: usize = 256;
+const MAX_LOG_READERS: usize = 256;
 
 impl Supervisor {
     pub(super) fn read_log(&mut self, request: u64, key: Key, offset: u64, follow: bool) {
         let Some(outbound) = &self.outbound else {
             return;
         };
-        self.readers.retain(|_, reader| !reader.is_finished());
-        let refuse = |error: String, absent: bool| {
+        self.log_readers.retain(|_, reader| !reader.is_finished());
+        let reject = |error: String, absent: bool| {
             outbound.send(Up::LogChunk(wire::LogChunk {
                 request,
                 offset,
@@ -27,9 +27,9 @@ impl Supervisor {
                 absent,
             }));
         };
-        if self.readers.len() >= LOG_READERS {
-            refuse(
-                format!("this node serves {LOG_READERS} log readers already; try again later"),
+        if self.log_readers.len() >= MAX_LOG_READERS {
+            reject(
+                format!("this node serves {MAX_LOG_READERS} log readers already; try again later"),
                 false,
             );
             return;
@@ -41,10 +41,10 @@ impl Supervisor {
             ended.cancel();
             ended
         } else {
-            self.ends.entry(key).or_default().clone()
+            self.exit_tokens.entry(key).or_default().clone()
         };
         if ended.is_cancelled() && !folder.exists() {
-            refuse(format!("this node holds no log of {key}"), true);
+            reject(format!("this node holds no log of {key}"), true);
             return;
         }
         let reader = tokio::spawn(logs::serve(
@@ -55,16 +55,16 @@ impl Supervisor {
             ended,
             outbound.logs(),
         ));
-        self.readers.insert(request, reader.abort_handle());
+        self.log_readers.insert(request, reader.abort_handle());
     }
 
-    pub(super) fn hold_logs_to_their_limits(&self) {
+    pub(super) fn enforce_log_limits(&self) {
         let live = self.live_attempts();
         let folders: Vec<PathBuf> = live.map(|attempt| attempt.folder.clone()).collect();
         if folders.is_empty() {
             return;
         }
-        let keeper = self.log_keeper.clone();
-        tokio::task::spawn_blocking(move || keeper.look(folders));
+        let limiter = self.log_limiter.clone();
+        tokio::task::spawn_blocking(move || limiter.check(folders));
     }
 }

@@ -20,24 +20,24 @@ mod unkillable;
 
 use crate::checkpoints;
 use crate::config::AgentError;
-use crate::critical_task::vital;
-use crate::launcher::{self, Watch};
-use crate::outputs::HeldOutputs;
+use crate::critical_task::exit_on_panic;
+use crate::launcher::{self, WatchdogUpdate};
+use crate::outputs::RetainedOutputs;
 use crate::relay::{RelayCommand, RelayEvent};
-use crate::serving::{Answers, Replica};
+use crate::serving::{EndpointUpdate, Replica};
 use crate::session::{SessionEvent, convert};
 use agent_core::{Action, Assignment, Core, Key, Observation, StopCause};
 use agent_host::clock;
 use agent_host::disk::replace;
 use agent_runtime::attempt::{Attempt, LaunchFailure, logs, records, secrets};
-use agent_runtime::exec::end_all;
+use agent_runtime::exec::kill_stale_sessions;
 use agent_runtime::{Runtime, RuntimeEvent};
 use event::Event;
-use exec::{Destination, Visitors};
-use lease::{STANDING, Standing};
+use exec::{ExecProcesses, ExecTarget};
+use lease::{LEASE_FILE, LeaseRecord};
 use platform_proto::agent as wire;
-use prepare::Preparing;
-use state::{Devices, Parts, Supervisor, runtime_name, with_fencing};
+use prepare::Preparer;
+use state::{Components, DeviceState, Supervisor, runtime_name, with_fencing};
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,48 +48,48 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Events taken at once: a burst of starts becomes one message to the launcher and one report.
-const BATCH: usize = 1024;
-const ALIVE_EVERY: Duration = Duration::from_secs(1);
-const IDLE: Duration = Duration::from_secs(3600);
+const MAX_EVENT_BATCH: usize = 1024;
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_WAKE_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl Supervisor {
     /// Reads the disk, adopts what lives, and knows again what the last agent knew.
-    pub(crate) async fn open(parts: Parts) -> Result<Self, AgentError> {
+    pub(crate) async fn open(parts: Components) -> Result<Self, AgentError> {
         let folder = &parts.config.data_folder;
-        let mut standing = Standing::read(folder, &parts.host.boot_id);
-        if standing.boot_id != parts.host.boot_id {
+        let mut lease_record = LeaseRecord::read(folder, &parts.host.boot_id);
+        if lease_record.boot_id != parts.host.boot_id {
             // The clock of the lease began anew, and nothing that it could fence is alive.
-            standing.boot_id.clone_from(&parts.host.boot_id);
-            standing.lease = None;
+            lease_record.boot_id.clone_from(&parts.host.boot_id);
+            lease_record.lease = None;
         }
-        if let Some(coordinator) = parts.config.coordinator_within {
-            standing.lease = Some(coordinator.lease);
+        if let Some(coordinator) = parts.config.embedded_coordinator {
+            lease_record.lease = Some(coordinator.lease);
         }
-        let core = Core::new(standing.session_epoch, standing.lease);
-        let devices = Devices::of(&parts);
-        let log_keeper = logs::Keeper::new(parts.config.log_limit_bytes);
+        let core = Core::new(lease_record.session_epoch, lease_record.lease);
+        let devices = DeviceState::new(&parts);
+        let log_limiter = logs::LogLimiter::new(parts.config.log_limit_bytes);
         let mut supervisor = Self {
-            activities: activity::Activities::default(),
-            held_outputs: HeldOutputs::start(folder, parts.transfer.clone()),
-            parts,
+            activities: activity::ActivityTracker::default(),
+            held_outputs: RetainedOutputs::start(folder, parts.transfer.clone()),
+            components: parts,
             core,
             attempts: HashMap::new(),
             preparing: HashMap::new(),
-            asking: HashMap::new(),
+            readiness_probes: HashMap::new(),
             outbound: None,
-            hello_is_true: true,
+            hello_is_current: true,
             devices,
             heartbeat: Duration::from_secs(1),
-            readers: HashMap::new(),
-            ends: HashMap::new(),
-            standing,
+            log_readers: HashMap::new(),
+            exit_tokens: HashMap::new(),
+            lease_record,
             drained: BTreeSet::new(),
             unsent: BTreeSet::new(),
-            visitors: Visitors::default(),
-            log_keeper,
-            without_engine: Vec::new(),
+            exec_processes: ExecProcesses::default(),
+            log_limiter,
+            detached_containers: Vec::new(),
         };
-        supervisor.tell_watchdog();
+        supervisor.update_watchdog();
         supervisor.adopt().await?;
         Ok(supervisor)
     }
@@ -101,60 +101,62 @@ impl Supervisor {
             error,
         };
         std::fs::create_dir_all(&folder).map_err(storage)?;
-        let found = records::find(&folder, &self.parts.host.boot_id).map_err(storage)?;
+        let found = records::find(&folder, &self.components.host.boot_id).map_err(storage)?;
         for attempt in found.retired {
             self.unsent.insert(attempt.key());
-            self.tell_relay(RelayCommand::Ended {
+            self.notify_relay(RelayCommand::Ended {
                 secrets: secrets::values(&attempt),
                 attempt,
                 retired: true,
             });
         }
-        end_all(&folder);
+        kill_stale_sessions(&folder);
         let mut observed: HashMap<Key, Observation> = HashMap::new();
         if self.runtime(true).is_none() {
-            observed.extend(self.adopt_without_engine(&found.here)?);
+            observed.extend(self.adopt_without_docker(&found.adoptable)?);
         }
-        for runtime in self.parts.runtimes.clone() {
+        for runtime in self.components.runtimes.clone() {
             let own: Vec<Arc<Attempt>> = found
-                .here
+                .adoptable
                 .iter()
                 .filter(|attempt| runtime_name(attempt) == runtime.name())
                 .cloned()
                 .collect();
-            let answer = runtime.adopt(own).await.map_err(AgentError::Adoption)?;
-            observed.extend(answer);
+            let response = runtime.adopt(own).await.map_err(AgentError::Adoption)?;
+            observed.extend(response);
         }
-        let here = found.here.into_iter().map(|attempt| {
-            let seen = observed.remove(&attempt.key());
-            let seen = seen.map(|seen| with_fencing(&attempt, seen));
-            (attempt, seen)
+        let here = found.adoptable.into_iter().map(|attempt| {
+            let observation = observed.remove(&attempt.key());
+            let observation = observation.map(|observation| with_fencing(&attempt, observation));
+            (attempt, observation)
         });
-        let all: Vec<_> = here.chain(found.before).collect();
+        let all: Vec<_> = here.chain(found.interrupted).collect();
         let count = all.len();
-        for (attempt, seen) in all {
+        for (attempt, observation) in all {
             let key = attempt.key();
             let cause = records::stop_cause(&attempt);
-            if let Some(Observation::Ended { exit, .. }) = &seen {
+            if let Some(Observation::Ended { exit, .. }) = &observation {
                 checkpoints::record_exit(&attempt, exit);
             }
-            let lives = matches!(seen, Some(Observation::Running { .. }));
-            if lives {
-                self.tell_relay(RelayCommand::Watch(Arc::clone(&attempt)));
+            let is_running = matches!(observation, Some(Observation::Running { .. }));
+            if is_running {
+                self.notify_relay(RelayCommand::Watch(Arc::clone(&attempt)));
             }
             let assignment = attempt.assignment.clone();
             self.attempts.insert(key, attempt);
-            let actions = self.core.adopt(assignment, seen, cause, clock::now());
-            if lives {
-                self.begin_caps(key);
-                self.ask_whether_ready(key);
+            let actions = self
+                .core
+                .adopt(assignment, observation, cause, clock::now());
+            if is_running {
+                self.enforce_caps(key);
+                self.start_readiness_probe(key);
             }
-            self.act(actions);
+            self.execute_actions(actions);
         }
         if count > 0 {
             tracing::info!(
                 count,
-                live = self.core.live(),
+                live = self.core.live_count(),
                 "took over from the agent before"
             );
         }
@@ -162,12 +164,12 @@ impl Supervisor {
     }
 
     fn attempts_folder(&self) -> PathBuf {
-        self.parts.config.data_folder.join(records::FOLDER)
+        self.components.config.data_folder.join(records::FOLDER)
     }
 
-    fn tell_relay(&self, command: RelayCommand) {
+    fn notify_relay(&self, command: RelayCommand) {
         // The relay ends only with the agent.
-        let _ = self.parts.relay.send(command);
+        let _ = self.components.relay.send(command);
     }
 
     /// The loop.
@@ -177,33 +179,33 @@ impl Supervisor {
         mut runtime_events: mpsc::UnboundedReceiver<RuntimeEvent>,
         shutdown: CancellationToken,
     ) {
-        let mut batch = Vec::with_capacity(BATCH);
-        let mut runtime_batch = Vec::with_capacity(BATCH);
+        let mut batch = Vec::with_capacity(MAX_EVENT_BATCH);
+        let mut runtime_batch = Vec::with_capacity(MAX_EVENT_BATCH);
         let mut heartbeat = Instant::now();
-        let mut sample = tokio::time::interval(self.parts.telemetry.sample_every());
+        let mut sample = tokio::time::interval(self.components.telemetry.sample_interval());
         sample.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut cap = tokio::time::interval(logs::LOOK_EVERY);
-        cap.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut look = tokio::time::interval(devices::LOOK_EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut alive = tokio::time::interval(ALIVE_EVERY);
+        let mut log_limit_check = tokio::time::interval(logs::LIMIT_CHECK_INTERVAL);
+        log_limit_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut memory_poll = tokio::time::interval(devices::MEMORY_POLL_INTERVAL);
+        memory_poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut alive = tokio::time::interval(LIVENESS_INTERVAL);
         alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let wake = self.next_wake(heartbeat);
             tokio::select! {
-                () = shutdown.cancelled() => return self.leave(&mut events).await,
-                count = events.recv_many(&mut batch, BATCH) => {
+                () = shutdown.cancelled() => return self.announce_shutdown(&mut events).await,
+                count = events.recv_many(&mut batch, MAX_EVENT_BATCH) => {
                     if count == 0 {
                         return;
                     }
                 }
-                _ = runtime_events.recv_many(&mut runtime_batch, BATCH) => {}
+                _ = runtime_events.recv_many(&mut runtime_batch, MAX_EVENT_BATCH) => {}
                 () = tokio::time::sleep_until(wake) => {}
                 _ = sample.tick() => self.sample(),
-                _ = look.tick(), if self.devices.has_capped() => self.look_at_memory(),
-                _ = cap.tick() => self.hold_logs_to_their_limits(),
+                _ = memory_poll.tick(), if self.devices.has_capped() => self.poll_memory(),
+                _ = log_limit_check.tick() => self.enforce_log_limits(),
                 _ = alive.tick() => {
-                    (self.parts.config.alive)();
+                    (self.components.config.notify_alive)();
                     self.poll_activity();
                 }
             }
@@ -212,13 +214,13 @@ impl Supervisor {
                 self.observe(event.key, event.observation, &mut actions);
             }
             for event in batch.drain(..) {
-                self.take(event, &mut actions);
+                self.handle_event(event, &mut actions);
             }
             actions.extend(self.core.tick(clock::now()));
-            self.act(actions);
+            self.execute_actions(actions);
             if self.outbound.is_some() && Instant::now() >= heartbeat {
                 heartbeat = Instant::now() + self.heartbeat;
-                self.beat();
+                self.send_heartbeat();
             }
             self.report();
         }
@@ -233,7 +235,9 @@ impl Supervisor {
         let beat = self.outbound.as_ref().map(|_| heartbeat);
         let first = [core, beat].into_iter().flatten().min();
         // Past deadlines are at most a core tick away; without a session reports wait for one.
-        first.map_or(now + IDLE, |at| at.max(now + Duration::from_millis(1)))
+        first.map_or(now + IDLE_WAKE_INTERVAL, |at| {
+            at.max(now + Duration::from_millis(1))
+        })
     }
 
     fn observe(&mut self, key: Key, observation: Observation, actions: &mut Vec<Action>) {
@@ -246,21 +250,23 @@ impl Supervisor {
         {
             checkpoints::record_exit(attempt, exit);
         }
-        if !self.lingers(key, &observation) && !self.doubts(key, &observation) {
-            self.told(key, observation, actions);
+        if !self.defer_lingering_exit(key, &observation)
+            && !self.defer_suspect_exit(key, &observation)
+        {
+            self.apply_observation(key, observation, actions);
         }
     }
 
     /// Has the core hear what a runtime saw.
-    fn told(&mut self, key: Key, observation: Observation, actions: &mut Vec<Action>) {
-        let lives = matches!(observation, Observation::Running { .. });
+    fn apply_observation(&mut self, key: Key, observation: Observation, actions: &mut Vec<Action>) {
+        let is_running = matches!(observation, Observation::Running { .. });
         match &observation {
             Observation::Running { .. } => {
                 metrics::counter!("agent_starts_total").increment(1);
-                self.launched(key, None);
+                self.record_launch(key, None);
                 if let Some(attempt) = self.attempts.get(&key) {
                     let attempt = Arc::clone(attempt);
-                    self.tell_relay(RelayCommand::Watch(attempt));
+                    self.notify_relay(RelayCommand::Watch(attempt));
                 }
             }
             Observation::LaunchFailed {
@@ -271,38 +277,39 @@ impl Supervisor {
                     .increment(1);
                 tracing::warn!(run = %key, message, node_fault, "launch failed");
                 if *node_fault {
-                    self.launched(key, Some(message));
+                    self.record_launch(key, Some(message));
                 }
             }
             Observation::Ended { exit, .. } => tracing::debug!(run = %key, ?exit, "ended"),
             Observation::Progress { .. } | Observation::Prepared => {}
         }
         actions.extend(self.core.observe(key, observation, clock::now()));
-        if lives {
-            self.begin_window(key);
-            self.begin_caps(key);
-            self.ask_whether_ready(key);
+        if is_running {
+            self.schedule_first_metrics(key);
+            self.enforce_caps(key);
+            self.start_readiness_probe(key);
         }
     }
 
     /// Has a workload that serves asked for as long as it lives. Until it is found otherwise it is what the
     /// agent before us found.
-    fn ask_whether_ready(&mut self, key: Key) {
-        let replica = self.attempts.get(&key).and_then(|one| {
-            let (node, door) = (&self.parts.config.node, self.parts.serve_address);
-            Replica::of(one, node, door)
+    fn start_readiness_probe(&mut self, key: Key) {
+        let replica = self.attempts.get(&key).and_then(|attempt| {
+            let (node, listener) = (&self.components.config.node, self.components.serve_address);
+            Replica::from_attempt(attempt, node, listener)
         });
         if let Some(replica) = replica {
-            self.core.answers_at(key, replica.endpoint());
-            let asking = replica.watch(self.parts.events.clone());
-            let asking = tokio::spawn(vital("asking of replicas", asking));
-            self.asking.insert(key, AbortOnDropHandle::new(asking));
+            self.core.set_endpoint(key, replica.endpoint());
+            let probe = replica.watch(self.components.events.clone());
+            let probe = tokio::spawn(exit_on_panic("asking of replicas", probe));
+            self.readiness_probes
+                .insert(key, AbortOnDropHandle::new(probe));
         }
     }
 
-    fn take(&mut self, event: Event, actions: &mut Vec<Action>) {
+    fn handle_event(&mut self, event: Event, actions: &mut Vec<Action>) {
         match event {
-            Event::Session(event) => self.take_session(event, actions),
+            Event::Session(event) => self.handle_session_event(event, actions),
             Event::Prepared { key, outcome } => {
                 self.preparing.remove(&key);
                 let observation = outcome.map_or_else(Into::into, |()| Observation::Prepared);
@@ -311,29 +318,31 @@ impl Supervisor {
             Event::Relay(RelayEvent::Drained(key)) => {
                 self.unsent.remove(&key);
                 self.drained.insert(key);
-                self.tell_drained();
+                self.report_drained();
             }
             Event::Relay(RelayEvent::Checkpointed { key, at_us }) => {
-                actions.extend(self.core.checkpointed(key, at_us, clock::now()));
+                actions.extend(self.core.record_checkpoint(key, at_us, clock::now()));
             }
-            Event::Answers(Answers { key, endpoint }) => self.core.answers_at(key, endpoint),
+            Event::EndpointChanged(EndpointUpdate { key, endpoint }) => {
+                self.core.set_endpoint(key, endpoint)
+            }
             Event::ActivityPolled(polled) => self.report_activity(polled),
-            Event::Sampled(sample) => self.sampled(*sample, actions),
-            Event::ToolkitJudged(trouble) => self.toolkit_judged(trouble),
-            Event::MemoryHeld(held) => self.memory_held(&held, actions),
-            Event::MemoryLimited(key) => self.memory_limited(key),
-            Event::Hangs { key, process } => self.give_up(key, process, actions),
-            Event::Tried(outcome) => self.tried(outcome),
-            Event::EngineFound(runtime) => self.take_over_from(runtime),
-            Event::EngineAway => self.give_up_engine(actions),
-            Event::EngineReady(runtime, found) => self.take_engine(runtime, found, actions),
+            Event::Sampled(sample) => self.on_sample(*sample, actions),
+            Event::ToolkitChecked(problem) => self.on_toolkit_checked(problem),
+            Event::MemoryPolled(held) => self.on_memory_polled(&held, actions),
+            Event::MemoryLimited(key) => self.on_memory_limited(key),
+            Event::ProcessHung { key, process } => self.abandon_hung_rank(key, process, actions),
+            Event::LaunchProbed(outcome) => self.on_launch_probe(outcome),
+            Event::DockerConnected(runtime) => self.reconcile_containers(runtime),
+            Event::DockerTimedOut => self.on_docker_timeout(actions),
+            Event::DockerReady(runtime, found) => self.on_docker_ready(runtime, found, actions),
         }
     }
 
-    fn take_session(&mut self, event: SessionEvent, actions: &mut Vec<Action>) {
+    fn handle_session_event(&mut self, event: SessionEvent, actions: &mut Vec<Action>) {
         match event {
-            SessionEvent::HelloWanted(answer) => {
-                let _ = answer.send(self.hello());
+            SessionEvent::HelloRequested(response) => {
+                let _ = response.send(self.hello());
             }
             SessionEvent::Opened {
                 outbound,
@@ -341,33 +350,35 @@ impl Supervisor {
                 lease_ms,
                 heartbeat_ms,
                 hello_us,
-            } => match self.core.welcomed(session_epoch, lease_ms, hello_us) {
+            } => match self.core.on_welcome(session_epoch, lease_ms, hello_us) {
                 Ok(()) => {
                     tracing::info!(session_epoch, lease_ms, "session open");
                     self.heartbeat = Duration::from_millis(heartbeat_ms.max(10));
                     // Dropped, it ends the session, and the next one begins with the truth.
-                    self.outbound = Some(outbound).filter(|_| self.hello_is_true);
-                    self.devices.tell_soon();
-                    self.tell_drained();
-                    self.remember_standing();
-                    self.tell_relay(RelayCommand::Reachable);
+                    self.outbound = Some(outbound).filter(|_| self.hello_is_current);
+                    self.devices.report_next_sample();
+                    self.report_drained();
+                    self.persist_lease();
+                    self.notify_relay(RelayCommand::Reachable);
                 }
                 Err(stale) => {
                     tracing::warn!(?stale, "a coordinator of the past is not listened to");
                     drop(outbound);
                 }
             },
-            SessionEvent::Desired(desired) => match self.core.desired(desired, clock::now()) {
-                Ok(owed) => actions.extend(owed),
-                Err(stale) => {
-                    tracing::warn!(?stale, "wishes of the past are not followed");
-                    self.outbound = None;
+            SessionEvent::Desired(desired) => {
+                match self.core.apply_desired(desired, clock::now()) {
+                    Ok(new_actions) => actions.extend(new_actions),
+                    Err(stale) => {
+                        tracing::warn!(?stale, "wishes of the past are not followed");
+                        self.outbound = None;
+                    }
                 }
-            },
-            SessionEvent::Acknowledged(sequence) => self.core.acknowledged(sequence),
+            }
+            SessionEvent::Acknowledged(sequence) => self.core.acknowledge(sequence),
             SessionEvent::LeaseRenewed(sent_us) => {
-                self.core.lease_renewed(sent_us);
-                self.remember_standing();
+                self.core.renew_lease(sent_us);
+                self.persist_lease();
             }
             SessionEvent::LogRequested {
                 request,
@@ -376,19 +387,19 @@ impl Supervisor {
                 follow,
             } => self.read_log(request, key, offset, follow),
             SessionEvent::LogCancelled(request) => {
-                if let Some(reader) = self.readers.remove(&request) {
+                if let Some(reader) = self.log_readers.remove(&request) {
                     reader.abort();
                 }
             }
             SessionEvent::OutputsRequested { key, epoch } => self.held_outputs.upload(key, epoch),
-            SessionEvent::Visited { request, client } => {
-                let to = self.destination(&request);
-                let visitors = self.visitors.clone();
-                tokio::spawn(exec::serve(*client, request, to, visitors));
+            SessionEvent::ExecRequested { request, client } => {
+                let target = self.exec_target(&request);
+                let exec_processes = self.exec_processes.clone();
+                tokio::spawn(exec::serve(*client, request, target, exec_processes));
             }
             SessionEvent::Closed => {
                 self.outbound = None;
-                for (_, reader) in self.readers.drain() {
+                for (_, reader) in self.log_readers.drain() {
                     reader.abort();
                 }
             }
@@ -397,7 +408,7 @@ impl Supervisor {
 
     fn runtime(&self, container: bool) -> Option<&Arc<dyn Runtime>> {
         let name = if container { "docker" } else { "process" };
-        self.parts
+        self.components
             .runtimes
             .iter()
             .find(|runtime| runtime.name() == name)
@@ -408,42 +419,44 @@ impl Supervisor {
     }
 
     /// The lease and the newest coordinator met, for the next agent on this disk.
-    fn remember_standing(&mut self) {
-        self.standing.session_epoch = self.core.session_epoch();
-        self.standing.lease = self.core.lease();
-        let folder = &self.parts.config.data_folder;
-        let written = serde_json::to_vec(&self.standing)
+    fn persist_lease(&mut self) {
+        self.lease_record.session_epoch = self.core.session_epoch();
+        self.lease_record.lease = self.core.lease();
+        let folder = &self.components.config.data_folder;
+        let written = serde_json::to_vec(&self.lease_record)
             .map_err(std::io::Error::other)
-            .and_then(|bytes| replace(folder, STANDING, &bytes));
+            .and_then(|bytes| replace(folder, LEASE_FILE, &bytes));
         if let Err(error) = written {
             tracing::warn!(%error, "cannot keep the lease on disk");
         }
-        self.tell_watchdog();
+        self.update_watchdog();
     }
 
     /// Each lease anew; a launcher that comes later is told the last one when it is met.
-    fn tell_watchdog(&self) {
-        let config = &self.parts.config;
-        let watch = Watch {
-            lease: match config.coordinator_within {
+    fn update_watchdog(&self) {
+        let config = &self.components.config;
+        let watch = WatchdogUpdate {
+            lease: match config.embedded_coordinator {
                 Some(_) => None,
                 None => self.core.lease(),
             },
             attempts: self.attempts_folder(),
-            engine: self.runtime(true).and_then(|runtime| runtime.engine()),
+            engine: self
+                .runtime(true)
+                .and_then(|runtime| runtime.daemon_socket()),
         };
         let folder = launcher::folder(&config.data_folder);
-        if let Err(error) = self.parts.word.say(watch, &folder) {
+        if let Err(error) = self.components.watchdog.update(watch, &folder) {
             tracing::debug!(%error, "the launcher is not told of the lease");
         }
     }
 
     /// Does what the core says is owed.
-    fn act(&mut self, actions: Vec<Action>) {
+    fn execute_actions(&mut self, actions: Vec<Action>) {
         let mut prepare = Vec::new();
         for action in actions {
             match action {
-                Action::Prepare(key) => prepare.extend(self.begin(key)),
+                Action::Prepare(key) => prepare.extend(self.create_attempt(key)),
                 Action::CancelPreparation(key) => {
                     if let Some(preparation) = self.preparing.remove(&key) {
                         preparation.abort();
@@ -452,31 +465,31 @@ impl Supervisor {
                 Action::Start(key) => self.start(key),
                 Action::Signal { key, signal, cause } => self.signal(key, signal, &cause),
                 Action::Warn { key, signal } => self.warn(key, signal),
-                Action::Note(key) => self.note(key),
-                Action::Examine(key) => self.examine(key),
-                Action::Ended(key) => self.ended(key),
+                Action::WriteNotice(key) => self.write_notice(key),
+                Action::CheckHung(key) => self.check_for_hang(key),
+                Action::Ended(key) => self.on_ended(key),
                 Action::Retire(key) => {
                     if let Some(attempt) = self.attempts.remove(&key) {
                         if let Some(runtime) = self.runtime_of(&attempt.assignment) {
                             runtime.forget(key);
                         }
-                        self.tell_relay(RelayCommand::Retired(key));
+                        self.notify_relay(RelayCommand::Retired(key));
                     }
                 }
             }
         }
         if !prepare.is_empty() {
-            let preparing = Preparing {
-                boot_id: self.parts.host.boot_id.clone(),
-                events: self.parts.events.clone(),
-                progress: self.parts.runtime_events.clone(),
-                transfer: self.parts.transfer.clone(),
+            let preparer = Preparer {
+                boot_id: self.components.host.boot_id.clone(),
+                events: self.components.events.clone(),
+                progress: self.components.runtime_events.clone(),
+                transfer: self.components.transfer.clone(),
             };
-            self.preparing.extend(preparing.begin(prepare));
+            self.preparing.extend(preparer.begin(prepare));
         }
     }
 
-    fn begin(&mut self, key: Key) -> Option<(Arc<Attempt>, Arc<dyn Runtime>)> {
+    fn create_attempt(&mut self, key: Key) -> Option<(Arc<Attempt>, Arc<dyn Runtime>)> {
         let assignment = self.core.assignment(key)?.clone();
         let attempt = Arc::new(Attempt {
             folder: self.attempts_folder().join(key.to_string()),
@@ -487,7 +500,7 @@ impl Supervisor {
             Some(runtime) => Some((attempt, Arc::clone(runtime))),
             None => {
                 let failure = LaunchFailure::node("this node has no container engine that answers");
-                let _ = self.parts.events.send(Event::Prepared {
+                let _ = self.components.events.send(Event::Prepared {
                     key,
                     outcome: Err(failure),
                 });
@@ -541,19 +554,19 @@ impl Supervisor {
         }
     }
 
-    fn note(&self, key: Key) {
+    fn write_notice(&self, key: Key) {
         if let (Some(attempt), Some(assignment)) =
             (self.attempts.get(&key), self.core.assignment(key))
-            && let Err(error) = records::note(attempt, &assignment.notice)
+            && let Err(error) = records::record_notice(attempt, &assignment.notice)
         {
             tracing::warn!(run = %key, %error, "its log cannot tell: {}", assignment.notice);
         }
     }
 
-    fn ended(&mut self, key: Key) {
+    fn on_ended(&mut self, key: Key) {
         self.forget_caps(key);
-        self.asking.remove(&key);
-        if let Some(readers) = self.ends.remove(&key) {
+        self.readiness_probes.remove(&key);
+        if let Some(readers) = self.exit_tokens.remove(&key) {
             readers.cancel();
         }
         if let Some(attempt) = self.attempts.get(&key) {
@@ -561,7 +574,7 @@ impl Supervisor {
             if let Err(error) = secrets::remove(&attempt.folder) {
                 tracing::warn!(run = %key, %error, "its secrets are still in memory");
             }
-            self.tell_relay(RelayCommand::Ended {
+            self.notify_relay(RelayCommand::Ended {
                 attempt: Arc::clone(attempt),
                 retired: false,
                 secrets,
@@ -571,20 +584,23 @@ impl Supervisor {
     }
 
     /// Where a visitor is to be led.
-    fn destination(&mut self, request: &wire::VisitRequest) -> Result<Destination, String> {
+    fn exec_target(&mut self, request: &wire::VisitRequest) -> Result<ExecTarget, String> {
         let key = request.key.map(convert::key).ok_or("no member was named")?;
         let attempt = self.attempts.get(&key).cloned();
-        let own = self.processes().into_iter().filter(|(of, _)| *of == key);
+        let own = self
+            .processes()
+            .into_iter()
+            .filter(|(owner, _)| *owner == key);
         let processes: BTreeSet<u32> = own.map(|(_, process)| process).collect();
         let Some(attempt) = attempt.filter(|_| !processes.is_empty()) else {
             return Err("the run does not run here any more".to_owned());
         };
         let runtime = self.runtime_of(&attempt.assignment);
-        Ok(Destination {
+        Ok(ExecTarget {
             runtime: Arc::clone(runtime.ok_or("this node cannot reach it")?),
             attempt,
             processes,
-            ended: self.ends.entry(key).or_default().clone(),
+            ended: self.exit_tokens.entry(key).or_default().clone(),
         })
     }
 }

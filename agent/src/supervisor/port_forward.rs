@@ -4,8 +4,8 @@
 //! process. Where that is the node's own, only what the member itself, or a visitor of it, listens on may be reached.
 
 use agent_host::processes;
-use agent_runtime::exec::{Ending, Visit, output, unbroken};
-use agent_telemetry::ownership::own_by_descent;
+use agent_runtime::exec::{CleanupGuard, ExecSession, output, until_error};
+use agent_telemetry::ownership::belongs_to_run;
 use futures::StreamExt;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::collections::BTreeSet;
@@ -19,47 +19,51 @@ use std::time::Duration;
 use tokio_util::io::ReaderStream;
 
 /// Of a connection that does not leave the machine.
-const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// `TCP_LISTEN` of the kernel's `tcp_states.h`, as `/proc/net/tcp` writes it.
-const LISTENS: &str = "0A";
+const TCP_LISTEN: &str = "0A";
 
-pub(crate) async fn reach(processes: BTreeSet<u32>, port: u16) -> Result<Visit, String> {
-    let (answer, answered) = tokio::sync::oneshot::channel();
+pub(crate) async fn forward_port(
+    processes: BTreeSet<u32>,
+    port: u16,
+) -> Result<ExecSession, String> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     // A thread that has gone into another network does not come back: it ends with its one connection made.
     let spawned = std::thread::Builder::new()
         .name("visit".to_owned())
         .spawn(move || {
-            let _ = answer.send(connect(&processes, port));
+            let _ = sender.send(connect(&processes, port));
         });
     spawned.map_err(|error| format!("no thread for it: {error}"))?;
-    let stream = answered
+    let stream = receiver
         .await
         .map_err(|_| "the connection was given up".to_owned())??;
     let stream = tokio::net::TcpStream::from_std(stream).map_err(|error| error.to_string())?;
     let (reader, writer) = stream.into_split();
-    let pieces = ReaderStream::with_capacity(reader, 64 * 1024);
-    Ok(Visit {
+    let chunks = ReaderStream::with_capacity(reader, 64 * 1024);
+    Ok(ExecSession {
         input: Box::pin(writer),
-        output: unbroken(pieces).map(output).boxed(),
+        output: until_error(chunks).map(output).boxed(),
         resize: Box::new(|_| ()),
         process: None,
-        _end: Ending::without(),
+        _cleanup: CleanupGuard::noop(),
     })
 }
 
 fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
     let process = processes.first().ok_or("the run has no process here")?;
-    let network = |of: &str| format!("/proc/{of}/ns/net");
-    let theirs = File::open(network(&process.to_string()))
+    let namespace_path = |pid: &str| format!("/proc/{pid}/ns/net");
+    let namespace = File::open(namespace_path(&process.to_string()))
         .map_err(|error| format!("its network cannot be entered: {error}"))?;
-    let inode = |file: &File| file.metadata().map(|about| about.ino()).ok();
-    let is_ours = File::open(network("self")).is_ok_and(|own| inode(&own) == inode(&theirs));
-    let addresses = if is_ours {
+    let inode = |file: &File| file.metadata().map(|metadata| metadata.ino()).ok();
+    let is_host_namespace =
+        File::open(namespace_path("self")).is_ok_and(|own| inode(&own) == inode(&namespace));
+    let addresses = if is_host_namespace {
         // Another of the node's programs may have the same port at another address.
         let listener = listener_of(processes, port);
         vec![listener.ok_or_else(|| format!("the run does not listen on port {port}"))?]
     } else {
-        move_into_link_name_space(theirs.as_fd(), Some(LinkNameSpaceType::Network)).map_err(
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).map_err(
             |error| format!("its network cannot be entered: {error}; the agent has to run as root"),
         )?;
         vec![
@@ -67,9 +71,9 @@ fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
             SocketAddr::from((Ipv6Addr::LOCALHOST, port)),
         ]
     };
-    let mut refused = io::Error::other("no address");
+    let mut last_error = io::Error::other("no address");
     for address in addresses {
-        match TcpStream::connect_timeout(&address, CONNECTED_WITHIN) {
+        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(stream) => {
                 stream
                     .set_nonblocking(true)
@@ -77,11 +81,11 @@ fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
                 let _ = stream.set_nodelay(true);
                 return Ok(stream);
             }
-            Err(error) => refused = error,
+            Err(error) => last_error = error,
         }
     }
     Err(format!(
-        "nothing answers on port {port} of the run: {refused}"
+        "nothing answers on port {port} of the run: {last_error}"
     ))
 }
 
@@ -90,12 +94,12 @@ fn listener_of(roots: &BTreeSet<u32>, port: u16) -> Option<SocketAddr> {
     let listeners: Vec<Listener> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
         .filter_map(|table| fs::read_to_string(table).ok())
-        .flat_map(|table| listeners(&table, port))
+        .flat_map(|table| parse_listeners(&table, port))
         .collect();
     processes::all().find_map(|(process, folder)| {
         let held = held_by(&folder, &listeners)?;
         let number = process.as_raw_pid().cast_unsigned();
-        own_by_descent(number, roots).then_some(held.address)
+        belongs_to_run(number, roots).then_some(held.address)
     })
 }
 
@@ -108,20 +112,20 @@ struct Listener {
 }
 
 /// What listens on a port, of a table as `/proc/net/tcp` has it.
-fn listeners(table: &str, port: u16) -> Vec<Listener> {
+fn parse_listeners(table: &str, port: u16) -> Vec<Listener> {
     let lines = table.lines().skip(1);
     let listening = lines.filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
         let (local, state) = (fields.nth(1)?, fields.nth(1)?);
         let inode = fields.nth(5)?.to_owned();
-        let address = address(local).filter(|address| address.port() == port)?;
-        (state == LISTENS).then_some(Listener { address, inode })
+        let address = parse_address(local).filter(|address| address.port() == port)?;
+        (state == TCP_LISTEN).then_some(Listener { address, inode })
     });
     listening.collect()
 }
 
 /// The kernel writes an address as numbers of 32 bits in the machine's own order; none at all is every one.
-fn address(local: &str) -> Option<SocketAddr> {
+fn parse_address(local: &str) -> Option<SocketAddr> {
     let (address, port) = local.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;
     let mut bytes = Vec::new();
@@ -133,12 +137,12 @@ fn address(local: &str) -> Option<SocketAddr> {
         4 => IpAddr::from(<[u8; 4]>::try_from(bytes).ok()?),
         _ => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
     };
-    let reached_by = match address {
+    let connect_ip = match address {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
         one => one,
     };
-    Some(SocketAddr::new(reached_by, port))
+    Some(SocketAddr::new(connect_ip, port))
 }
 
 /// `process`: its folder in `/proc`.
@@ -159,14 +163,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_is_known_by_its_port_and_state_and_reached_by_its_own_address() {
+    fn parses_listening_sockets_from_proc_net_tcp() {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
             \x20  0: 0200007F:22B8 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1\n\
             \x20  1: 0200007F:22B8 0100007F:C001 01 00000000:00000000 00:00000000 00000000     0        0 4712 1\n\
             \x20  2: 00000000:0016 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4713 1\n\
             \x20  3: 00000000000000000000000000000000:1F90 00000000000000000000000000000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4714 1\n";
         let found = |port| {
-            let mut found = listeners(table, port).into_iter();
+            let mut found = parse_listeners(table, port).into_iter();
             let one = found.next().map(|one| (one.address.to_string(), one.inode));
             assert_eq!(found.next(), None);
             one
@@ -179,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_the_members_only_where_one_of_its_processes_listens() {
+    fn finds_only_listeners_owned_by_the_rank() {
         let listener = std::net::TcpListener::bind("127.0.0.3:0").unwrap();
         let address = listener.local_addr().unwrap();
         let own = std::process::id();

@@ -1,7 +1,7 @@
 //! Preparations: each is written down, then made beside the loop, and ends with a word to it.
 
 use super::event::Event;
-use crate::session::transfer::Transfer;
+use crate::session::transfer::TransferClient;
 use crate::{checkpoints, outputs};
 use agent_core::Key;
 use agent_host::tree::blocking;
@@ -17,26 +17,26 @@ pub(super) type Batch = Vec<(Arc<Attempt>, Arc<dyn Runtime>)>;
 
 /// What a preparation needs of the agent.
 #[derive(Debug, Clone)]
-pub(super) struct Preparing {
+pub(super) struct Preparer {
     pub(super) boot_id: String,
     pub(super) events: mpsc::UnboundedSender<Event>,
     pub(super) progress: RuntimeEvents,
-    pub(super) transfer: Transfer,
+    pub(super) transfer: TransferClient,
 }
 
-impl Preparing {
+impl Preparer {
     /// Begins a batch; answers those that take time worth cancelling. The others, which need no package, no
     /// files and no requirements, are done with at the first poll and cost no task of their own.
     pub(super) fn begin(self, batch: Batch) -> Vec<(Key, AbortHandle)> {
-        let (plain, rest): (Batch, Batch) = batch
+        let (trivial, rest): (Batch, Batch) = batch
             .into_iter()
-            .partition(|(attempt, _)| is_plain(attempt));
-        if !plain.is_empty() {
-            tokio::spawn(self.clone().prepare(plain));
+            .partition(|(attempt, _)| is_trivial(attempt));
+        if !trivial.is_empty() {
+            tokio::spawn(self.clone().prepare(trivial));
         }
-        let begin = |one: (Arc<Attempt>, Arc<dyn Runtime>)| {
-            let key = one.0.key();
-            let preparation = tokio::spawn(self.clone().prepare(vec![one]));
+        let begin = |entry: (Arc<Attempt>, Arc<dyn Runtime>)| {
+            let key = entry.0.key();
+            let preparation = tokio::spawn(self.clone().prepare(vec![entry]));
             (key, preparation.abort_handle())
         };
         rest.into_iter().map(begin).collect()
@@ -68,7 +68,7 @@ impl Preparing {
         runtime
             .prepare(Arc::clone(&attempt), progress.clone())
             .await?;
-        if is_plain(&attempt) || !attempt.saves_work() {
+        if is_trivial(&attempt) || !attempt.saves_work() {
             return Ok(());
         }
         // Last, so that the previous attempt uploads while this one installs, and installers' files are not outputs.
@@ -87,35 +87,35 @@ impl Preparing {
     async fn record(&self, batch: Batch) -> Batch {
         let boot_id = self.boot_id.clone();
         let recorded = tokio::task::spawn_blocking(move || {
-            let mut good = Vec::with_capacity(batch.len());
-            let mut bad = Vec::new();
+            let mut succeeded = Vec::with_capacity(batch.len());
+            let mut failed = Vec::new();
             for (attempt, runtime) in batch {
                 match records::record(&attempt, &boot_id) {
-                    Ok(()) => good.push((attempt, runtime)),
-                    Err(error) => bad.push((
+                    Ok(()) => succeeded.push((attempt, runtime)),
+                    Err(error) => failed.push((
                         attempt.key(),
                         agent_runtime::attempt::storage_failure(&attempt.folder, &error),
                     )),
                 }
             }
-            (good, bad)
+            (succeeded, failed)
         })
         .await;
-        let Ok((good, bad)) = recorded else {
+        let Ok((succeeded, failed)) = recorded else {
             return Vec::new();
         };
-        for (key, failure) in bad {
+        for (key, failure) in failed {
             let _ = self.events.send(Event::Prepared {
                 key,
                 outcome: Err(failure),
             });
         }
-        good
+        succeeded
     }
 }
 
 /// Whether preparing it takes no time worth cancelling.
-fn is_plain(attempt: &Attempt) -> bool {
+fn is_trivial(attempt: &Attempt) -> bool {
     let workload = &attempt.assignment.workload;
     workload.image.is_empty()
         && workload.source_sha256.is_empty()

@@ -4,37 +4,37 @@ use super::activity::Fingerprint;
 use super::event::Event;
 use super::state::Supervisor;
 use crate::session::convert;
-use agent_core::{Key, MemberReport};
+use agent_core::{Key, RankReport};
 use agent_host::clock;
 use agent_runtime::attempt::Attempt;
 use platform_proto::agent as wire;
 use platform_proto::agent::agent_message::Message as Up;
-use platform_spec::MemberPhase;
+use platform_spec::RankPhase;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl Supervisor {
     pub(super) fn hello(&mut self) -> wire::Hello {
-        self.hello_is_true = true;
-        self.devices.told_images = None;
+        self.hello_is_current = true;
+        self.devices.reported_images = None;
         let held = self.core.hello();
         // The new session reports these ends again, and the coordinator then waits for their uploads. The message that the
         // uploads are complete may have been lost with the previous session, or have gone to another leader.
         let ended = held
             .iter()
-            .filter(|report| report.state == MemberPhase::Ended);
+            .filter(|report| report.state == RankPhase::Ended);
         let uploaded = ended.filter(|report| !self.unsent.contains(&report.key));
         self.drained.extend(uploaded.map(|report| report.key));
         let held = held
             .into_iter()
             .map(|report| self.to_wire(report))
             .collect();
-        let telemetry = &self.parts.telemetry;
-        let config = &self.parts.config;
+        let telemetry = &self.components.telemetry;
+        let config = &self.components.config;
         wire::Hello {
             node: config.node.clone(),
             pool: config.pool.clone(),
-            boot_id: self.parts.host.boot_id.clone(),
+            boot_id: self.components.host.boot_id.clone(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             protocol_version: platform_proto::AGENT_PROTOCOL_VERSION,
             devices: telemetry
@@ -42,26 +42,26 @@ impl Supervisor {
                 .into_iter()
                 .map(convert::device)
                 .collect(),
-            cpu_milli: config.cpu_milli.unwrap_or(self.parts.host.cpu_milli),
-            memory_mib: config.memory_mib.unwrap_or(self.parts.host.memory_mib),
+            cpu_milli: config.cpu_milli.unwrap_or(self.components.host.cpu_milli),
+            memory_mib: config.memory_mib.unwrap_or(self.components.host.memory_mib),
             held,
             runtimes: self
-                .parts
+                .components
                 .runtimes
                 .iter()
                 // What it was given as a process goes on, and nothing new comes.
                 .filter(|runtime| !config.containers_only || runtime.name() != "process")
                 .map(|runtime| runtime.name().to_owned())
                 .collect(),
-            operating_system: self.parts.host.operating_system.clone(),
+            operating_system: self.components.host.operating_system.clone(),
             driver_version: telemetry.driver_version(),
             rack: config.rack.clone().unwrap_or_default(),
             address: self
-                .parts
+                .components
                 .address
                 .map_or_else(String::new, |address| address.to_string()),
             gang_address: self
-                .parts
+                .components
                 .runtimes
                 .iter()
                 .find_map(|runtime| runtime.gang_address())
@@ -79,7 +79,7 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn beat(&self) {
+    pub(super) fn send_heartbeat(&self) {
         if let Some(outbound) = &self.outbound {
             outbound.send(Up::Heartbeat(wire::Heartbeat {
                 sent_boottime_us: clock::now().boottime_us,
@@ -103,7 +103,7 @@ impl Supervisor {
     }
 
     /// Says which ended members have everything stored; without a session it waits for the next.
-    pub(super) fn tell_drained(&mut self) {
+    pub(super) fn report_drained(&mut self) {
         if let Some(outbound) = &self.outbound {
             for key in std::mem::take(&mut self.drained) {
                 outbound.send(Up::Drained(wire::Drained {
@@ -113,17 +113,17 @@ impl Supervisor {
         }
     }
 
-    fn to_wire(&self, mut report: MemberReport) -> wire::MemberReport {
-        if report.state != MemberPhase::Ended {
+    fn to_wire(&self, mut report: RankReport) -> wire::MemberReport {
+        if report.state != RankPhase::Ended {
             let taken_us = self
                 .core
                 .assignment(report.key)
-                .and_then(|one| one.taken_us);
+                .and_then(|assigned| assigned.taken_us);
             let now_us = clock::now().boottime_us;
             report.held_us = taken_us.map(|taken_us| now_us.saturating_sub(taken_us));
         }
         let enforcement = match (report.state, self.core.assignment(report.key)) {
-            (MemberPhase::Running, Some(assignment)) => {
+            (RankPhase::Running, Some(assignment)) => {
                 let runtime = self.runtime_of(assignment);
                 let own = runtime.map(|runtime| runtime.enforcement(assignment));
                 let parts = [self.cap_enforcement(assignment), own];
@@ -150,7 +150,7 @@ impl Supervisor {
         if watched.is_empty() || std::mem::replace(&mut self.activities.is_polling, true) {
             return;
         }
-        let events = self.parts.events.clone();
+        let events = self.components.events.clone();
         tokio::task::spawn_blocking(move || {
             let polled = watched
                 .iter()

@@ -2,15 +2,15 @@
 
 use super::activity;
 use super::event::Event;
-use super::exec::Visitors;
-use super::launch_backoff::BackOff;
-use super::lease::Standing;
+use super::exec::ExecProcesses;
+use super::launch_backoff::LaunchBackoff;
+use super::lease::LeaseRecord;
 use crate::config::AgentConfig;
-use crate::launcher::{Word, has_fenced};
-use crate::outputs::HeldOutputs;
+use crate::launcher::{WatchdogClient, has_fenced};
+use crate::outputs::RetainedOutputs;
 use crate::relay::RelayCommand;
 use crate::session::Outbound;
-use crate::session::transfer::Transfer;
+use crate::session::transfer::TransferClient;
 use crate::system_metrics::SystemMetrics;
 use agent_core::{Core, Exit, Key, Observation};
 use agent_host::info::Host;
@@ -18,10 +18,10 @@ use agent_host::{boot_state, clock};
 use agent_runtime::attempt::{Attempt, logs};
 use agent_runtime::mps::Mps;
 use agent_runtime::{Runtime, RuntimeEvents};
-use agent_telemetry::health::{Faults, Hung};
-use agent_telemetry::off_platform::OffPlatform;
-use agent_telemetry::prometheus::Board;
-use agent_telemetry::window::Window;
+use agent_telemetry::health::{Faults, HungProcess};
+use agent_telemetry::off_platform::OffPlatformUsage;
+use agent_telemetry::prometheus::MetricsExporter;
+use agent_telemetry::window::SampleWindow;
 use agent_telemetry::{Sample, Telemetry};
 use platform_proto::agent as wire;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -35,15 +35,15 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// What was wrong when the last agent ended, in the agent's folder.
-pub(crate) const FAULTS: &str = "faults.json";
+pub(crate) const FAULTS_FILE: &str = "faults.json";
 
 /// The parts the loop works with.
-pub(crate) struct Parts {
+pub(crate) struct Components {
     pub(crate) config: Arc<AgentConfig>,
     pub(crate) host: Host,
     pub(crate) runtimes: Vec<Arc<dyn Runtime>>,
     pub(crate) telemetry: Arc<dyn Telemetry>,
-    pub(crate) transfer: Transfer,
+    pub(crate) transfer: TransferClient,
     pub(crate) relay: mpsc::UnboundedSender<RelayCommand>,
     pub(crate) events: mpsc::UnboundedSender<Event>,
     pub(crate) runtime_events: RuntimeEvents,
@@ -52,49 +52,49 @@ pub(crate) struct Parts {
     /// Where gateways on other machines come in.
     pub(crate) serve_address: Option<SocketAddr>,
     /// To the watchdog.
-    pub(crate) word: Arc<Word>,
+    pub(crate) watchdog: Arc<WatchdogClient>,
     /// Holds runs to their part of a device, where that was asked for.
     pub(crate) mps: Option<Arc<Mps>>,
     /// For whoever reads metrics of this node.
-    pub(crate) board: Option<Board>,
+    pub(crate) exporter: Option<MetricsExporter>,
 }
 
 pub(crate) struct Supervisor {
-    pub(super) parts: Parts,
+    pub(super) components: Components,
     pub(super) core: Core,
     pub(super) attempts: HashMap<Key, Arc<Attempt>>,
     pub(super) preparing: HashMap<Key, AbortHandle>,
     /// Those that ask live workloads whether they are ready.
-    pub(super) asking: HashMap<Key, AbortOnDropHandle<()>>,
+    pub(super) readiness_probes: HashMap<Key, AbortOnDropHandle<()>>,
     pub(super) outbound: Option<Outbound>,
     /// Nothing has changed since that the newest session began with.
-    pub(super) hello_is_true: bool,
-    pub(super) devices: Devices,
+    pub(super) hello_is_current: bool,
+    pub(super) devices: DeviceState,
     pub(super) heartbeat: Duration,
     /// Readers of logs, and the word to each member's readers that it has ended.
-    pub(super) readers: HashMap<u64, AbortHandle>,
-    pub(super) ends: HashMap<Key, CancellationToken>,
-    pub(super) standing: Standing,
+    pub(super) log_readers: HashMap<u64, AbortHandle>,
+    pub(super) exit_tokens: HashMap<Key, CancellationToken>,
+    pub(super) lease_record: LeaseRecord,
     /// Drained members that no session has been told of.
     pub(super) drained: BTreeSet<Key>,
     /// Ended members of which something is still to be sent.
     pub(super) unsent: BTreeSet<Key>,
-    pub(super) visitors: Visitors,
-    pub(super) activities: activity::Activities,
-    pub(super) held_outputs: HeldOutputs,
-    pub(super) log_keeper: logs::Keeper,
+    pub(super) exec_processes: ExecProcesses,
+    pub(super) activities: activity::ActivityTracker,
+    pub(super) held_outputs: RetainedOutputs,
+    pub(super) log_limiter: logs::LogLimiter,
     /// First processes of members in containers whose engine is away.
-    pub(super) without_engine: Vec<(Key, u32)>,
+    pub(super) detached_containers: Vec<(Key, u32)>,
 }
 
 /// What a runtime saw, told as what it was: how an attempt dies that the watchdog ends says nothing of it.
-pub(crate) fn with_fencing(attempt: &Attempt, seen: Observation) -> Observation {
-    match seen {
+pub(crate) fn with_fencing(attempt: &Attempt, observation: Observation) -> Observation {
+    match observation {
         Observation::Ended { at, .. } if has_fenced(&attempt.folder) => Observation::Ended {
             exit: Exit::Fenced,
             at,
         },
-        seen => seen,
+        observation => observation,
     }
 }
 
@@ -109,66 +109,66 @@ pub(crate) fn runtime_name(attempt: &Attempt) -> &'static str {
 
 /// What is known of the node's devices beside what they are.
 #[derive(Debug, Default)]
-pub(super) struct Devices {
-    pub(super) window: Window,
+pub(super) struct DeviceState {
+    pub(super) window: SampleWindow,
     pub(super) system_metrics: SystemMetrics,
     /// Who has begun since the window was last told.
-    pub(super) begun: BTreeSet<Key>,
+    pub(super) newly_started: BTreeSet<Key>,
     /// When the window was last told.
-    pub(super) told_at: Option<Instant>,
+    pub(super) reported_at: Option<Instant>,
     pub(super) sampled_at: Option<Instant>,
-    pub(super) off_platform: OffPlatform,
+    pub(super) off_platform: OffPlatformUsage,
     /// A question is under way: a driver that hangs is not asked again.
     pub(super) is_sampling: bool,
-    pub(super) is_looking: bool,
+    pub(super) is_polling_memory: bool,
     pub(super) faults: Faults,
     /// The platform is this one machine: whoever started it may use its devices as they like.
-    pub(super) is_alone: bool,
+    pub(super) is_standalone: bool,
     /// Why containers cannot safely have devices here, and when that was asked.
-    pub(super) toolkit_trouble: Option<String>,
-    pub(super) toolkit_asked_at: Option<Instant>,
+    pub(super) toolkit_problem: Option<String>,
+    pub(super) toolkit_checked_at: Option<Instant>,
     /// Sees to the daemons of MPS, and when it began.
     pub(super) mps: Option<(Instant, JoinHandle<()>)>,
     /// When the reading under way, or else the last, was asked for.
-    pub(super) asked_at: Option<Instant>,
+    pub(super) sample_started_at: Option<Instant>,
     /// Ends that a device may have caused, until one reading after them is there.
-    pub(super) doubted: Vec<Doubted>,
+    pub(super) suspect_exits: Vec<SuspectExit>,
     /// Of these somebody may hold a part only.
     pub(super) capped: BTreeSet<String>,
     /// Members that the driver holds to their caps.
-    pub(super) limited: BTreeSet<Key>,
+    pub(super) driver_limited: BTreeSet<Key>,
     /// Members that MPS was seen to hold.
-    pub(super) by_mps: BTreeSet<Key>,
+    pub(super) mps_limited: BTreeSet<Key>,
     /// The most of a device's memory that each capped member was seen to hold.
-    pub(super) most_held_mib: BTreeMap<Key, u64>,
-    pub(super) back_off: BackOff,
+    pub(super) peak_memory_mib: BTreeMap<Key, u64>,
+    pub(super) backoff: LaunchBackoff,
     /// The agent is being stopped.
-    pub(super) is_leaving: bool,
-    pub(super) hung: Vec<Hung>,
-    pub(super) lingering: Vec<Lingering>,
+    pub(super) is_shutting_down: bool,
+    pub(super) hung: Vec<HungProcess>,
+    pub(super) lingering: Vec<LingeringExit>,
     /// What the coordinator was told last.
-    pub(super) told: Sample,
+    pub(super) reported_sample: Sample,
     /// Images of which it knows, by what this session said.
-    pub(super) told_images: Option<Arc<BTreeSet<String>>>,
+    pub(super) reported_images: Option<Arc<BTreeSet<String>>>,
 }
 
 /// An end that looks like a program's own.
 #[derive(Debug)]
-pub(crate) struct Doubted {
+pub(crate) struct SuspectExit {
     pub(super) key: Key,
     pub(super) observation: Observation,
     pub(super) at: Instant,
 }
 
-impl Devices {
-    pub(super) fn of(parts: &Parts) -> Self {
+impl DeviceState {
+    pub(super) fn new(components: &Components) -> Self {
         Self {
-            is_alone: parts.config.coordinator_within.is_some(),
-            back_off: BackOff::of_before(&parts.config.data_folder),
+            is_standalone: components.config.embedded_coordinator.is_some(),
+            backoff: LaunchBackoff::load(&components.config.data_folder),
             // A restart of the node began its clock anew, and mended what it could.
-            faults: boot_state::read::<Faults>(&parts.config.data_folder, FAULTS)
+            faults: boot_state::read::<Faults>(&components.config.data_folder, FAULTS_FILE)
                 .unwrap_or_default()
-                .of_before(clock::now()),
+                .after_restart(clock::now()),
             ..Self::default()
         }
     }
@@ -179,25 +179,25 @@ impl Devices {
     }
 
     /// A new session begins with the next reading.
-    pub(super) fn tell_soon(&mut self) {
-        self.told_at = None;
+    pub(super) fn report_next_sample(&mut self) {
+        self.reported_at = None;
     }
 
     /// What the coordinator is to hear of the images that lie here: all of them, once they are known and when they change.
-    pub(super) fn news_of(
+    pub(super) fn image_update(
         &mut self,
         images: Option<Arc<BTreeSet<String>>>,
     ) -> Option<wire::Images> {
-        let news = images.filter(|images| self.told_images.as_ref() != Some(images))?;
-        let names = news.iter().cloned().collect();
-        self.told_images = Some(news);
+        let changed = images.filter(|images| self.reported_images.as_ref() != Some(images))?;
+        let names = changed.iter().cloned().collect();
+        self.reported_images = Some(changed);
         Some(wire::Images { names })
     }
 }
 
 /// An end that is told once nothing is left that could hold the run's devices.
 #[derive(Debug)]
-pub(super) struct Lingering {
+pub(super) struct LingeringExit {
     pub(super) key: Key,
     pub(super) observation: Observation,
     /// Number of its process group.

@@ -28,11 +28,11 @@ const SDK_GPU_METRICS: [(Quantity, &str); 2] = [
 
 /// The sampler of a node.
 #[derive(Debug, Default)]
-pub(crate) struct SystemMetrics(Arc<Mutex<BTreeMap<Key, Previous>>>);
+pub(crate) struct SystemMetrics(Arc<Mutex<BTreeMap<Key, PreviousSample>>>);
 
 /// The previous sample of a run.
 #[derive(Debug)]
-struct Previous {
+struct PreviousSample {
     boottime_us: u64,
     tree: Arc<ProcessTree>,
     /// Reading the memory of a process that hangs in a driver can block for ever, so each run has its own thread.
@@ -58,7 +58,7 @@ impl SystemMetrics {
 }
 
 fn sample(
-    previous: &mut BTreeMap<Key, Previous>,
+    previous: &mut BTreeMap<Key, PreviousSample>,
     mut attempts: BTreeMap<Key, Arc<Attempt>>,
     roots: &[(Key, u32)],
     devices: &[DeviceSample],
@@ -98,7 +98,7 @@ fn sample(
         if let Ok(writer) = writer {
             previous.insert(
                 key,
-                Previous {
+                PreviousSample {
                     boottime_us: now.boottime_us,
                     tree,
                     writer,
@@ -108,7 +108,7 @@ fn sample(
     }
 }
 
-fn is_due(attempt: &Attempt, previous: Option<&Previous>, now_us: u64) -> bool {
+fn is_due(attempt: &Attempt, previous: Option<&PreviousSample>, now_us: u64) -> bool {
     let interval_us = match sdk_setting(attempt) {
         Some(setting) => interval_us(&setting),
         // Replicas live for months, and would fill the tracking database.
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_interval_is_seconds_or_off() {
+    fn parses_interval_as_seconds_or_off() {
         assert_eq!([" Off\n", "0", "no"].map(interval_us), [None; 3]);
         assert_eq!(interval_us("2.5"), Some(2_500_000));
         assert_eq!(

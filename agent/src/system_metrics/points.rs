@@ -15,9 +15,9 @@ use std::sync::{Mutex, PoisonError};
 /// In one segment: the relay removes those that are sent whole, and the newest is read for each record.
 const RECORDS_PER_SEGMENT: u64 = 512;
 /// Far more than one segment of ours has.
-const LONGEST_SEGMENT_BYTES: u64 = 16 << 20;
+const MAX_SEGMENT_BYTES: u64 = 16 << 20;
 
-const TOLD: [(Quantity, &str); 3] = [
+const GPU_METRICS: [(Quantity, &str); 3] = [
     (Quantity::Utilization, "utilization_percentage"),
     (Quantity::MemoryUsed, "memory_usage_megabytes"),
     (Quantity::Power, "power_usage_watts"),
@@ -40,7 +40,7 @@ pub(crate) fn write(
 ) -> io::Result<()> {
     // Records are numbered by those that are there: two readings may be told at the same time.
     static WRITING: Mutex<()> = Mutex::new(());
-    let _turn = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
     if points.is_empty() {
         return Ok(());
     }
@@ -50,15 +50,15 @@ pub(crate) fn write(
     let folder = attempt.device_journal();
     spool.create_dir_all(&folder)?;
     let folder = spool.open_dir(&folder)?;
-    let (segment, before) = next(&folder)?;
+    let (segment, record_count) = next_position(&folder)?;
     let keys: Vec<&String> = points.keys().collect();
     let values: Vec<_> = points
         .values()
         .zip(0..)
-        .map(|(value, key)| (key, before, at_us, value))
+        .map(|(value, key)| (key, record_count, at_us, value))
         .collect();
     let record = serde_json::json!({
-        "s": before + 1, "k": "points", "keys": keys, "points": values,
+        "s": record_count + 1, "k": "points", "keys": keys, "points": values,
     });
     // In one piece: a torn line is not a record, and would make the next one none.
     let (name, line) = (format!("{segment:08}.ndjson"), format!("{record}\n"));
@@ -67,7 +67,7 @@ pub(crate) fn write(
 
 /// The segment for the next record, and how many records there are before it. Each line is one, and an agent before
 /// this one may have written some.
-fn next(folder: &Dir) -> io::Result<(u64, u64)> {
+fn next_position(folder: &Dir) -> io::Result<(u64, u64)> {
     let number = |name: &str| name.strip_suffix(".ndjson")?.parse::<u32>().ok();
     let names = folder.entries()?.flatten();
     let names = names.filter_map(|entry| entry.file_name().into_string().ok());
@@ -77,18 +77,18 @@ fn next(folder: &Dir) -> io::Result<(u64, u64)> {
     };
     let mut content = Vec::new();
     let file = beneath::open(folder, &name)?;
-    file.take(LONGEST_SEGMENT_BYTES).read_to_end(&mut content)?;
+    file.take(MAX_SEGMENT_BYTES).read_to_end(&mut content)?;
     let lines = content.iter().filter(|byte| **byte == b'\n').count() as u64;
-    let before = segment.saturating_sub(1) * RECORDS_PER_SEGMENT + lines;
+    let record_count = segment.saturating_sub(1) * RECORDS_PER_SEGMENT + lines;
     let is_full = lines >= RECORDS_PER_SEGMENT;
-    Ok((segment + u64::from(is_full), before))
+    Ok((segment + u64::from(is_full), record_count))
 }
 
 /// Readings by the name under which the run has them.
 fn points(attempt: &Attempt, devices: &[DeviceSample]) -> BTreeMap<String, f64> {
     let assignment = &attempt.assignment;
     // Members of a gang have devices of the same numbers on other nodes.
-    let member = match assignment.member_count {
+    let rank_prefix = match assignment.member_count {
         0 | 1 => String::new(),
         _ => format!("member_{}/", assignment.key.member),
     };
@@ -99,10 +99,10 @@ fn points(attempt: &Attempt, devices: &[DeviceSample]) -> BTreeMap<String, f64> 
     granted
         .flat_map(|(index, sample)| {
             let value = |(quantity, name)| Some((name, sample.value(quantity)?));
-            let told = TOLD.into_iter().filter_map(value);
-            told.map(move |(name, value)| (index, name, value))
+            let readings = GPU_METRICS.into_iter().filter_map(value);
+            readings.map(move |(name, value)| (index, name, value))
         })
-        .map(|(index, name, value)| (format!("system/{member}gpu_{index}_{name}"), value))
+        .map(|(index, name, value)| (format!("system/{rank_prefix}gpu_{index}_{name}"), value))
         .collect()
 }
 
@@ -113,11 +113,11 @@ mod tests {
     use std::fs;
     use std::path::PathBuf;
 
-    fn attempt(folder: PathBuf, members: u32) -> Attempt {
+    fn attempt(folder: PathBuf, ranks: u32) -> Attempt {
         let assignment = serde_json::json!({
             "key": {"run": 17, "attempt": 1, "member": 0}, "epoch": 1, "intent": "run", "grace_ms": 0,
             "workload": {"name": "train", "command": ["true"], "display_id": "run-17"},
-            "member_count": members, "fence": false,
+            "member_count": ranks, "fence": false,
         });
         let mut assignment: Assignment = serde_json::from_value(assignment).unwrap();
         assignment.devices = vec![GrantedDevice {
@@ -141,8 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reading_of_the_runs_own_devices_is_one_record_whoever_writes_it_and_in_however_many_segments()
-     {
+    fn sequence_numbers_continue_across_segments_and_restarts() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(attempt(folder.path().to_owned(), 1).spool()).unwrap();
         let count = RECORDS_PER_SEGMENT + 2;
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_a_gang_are_told_apart_and_a_run_whose_devices_say_nothing_writes_nothing() {
+    fn prefixes_gang_metrics_and_skips_empty_readings() {
         let folder = tempfile::tempdir().unwrap();
         let attempt = attempt(folder.path().to_owned(), 2);
         let names: Vec<String> = points(&attempt, &busy(1.0)).into_keys().collect();

@@ -25,7 +25,7 @@ impl CudaIndices {
 
     pub(crate) fn update(&self, sample: &Sample) {
         let mut devices = sample.devices.iter();
-        let is_uncertain = devices.any(|device| device.condition != DeviceCondition::Answers);
+        let is_uncertain = devices.any(|device| device.condition != DeviceCondition::Responsive);
         self.is_uncertain.store(is_uncertain, Ordering::Relaxed);
     }
 

@@ -23,19 +23,19 @@ pub struct HostSample {
 
 /// A disk is nearly full with less than a twentieth free, and less than this: a package and an environment take some
 /// gigabytes.
-const LEAST_FREE_MIB: u64 = 10 * 1024;
+const MIN_FREE_MIB: u64 = 10 * 1024;
 
 impl HostSample {
     /// What a disk says that has this folder, and nothing else.
-    fn of_disk(folder: &Path) -> Self {
+    fn from_disk(folder: &Path) -> Self {
         let disk = rustix::fs::statvfs(folder).ok();
         let mib = |blocks: u64, size: u64| blocks.saturating_mul(size) >> 20;
         Self {
             disk_free_mib: disk.as_ref().map(|disk| mib(disk.f_bavail, disk.f_frsize)),
             // What is kept for root is neither free nor used for anybody else.
             disk_total_mib: disk.as_ref().map(|disk| {
-                let kept = disk.f_bfree.saturating_sub(disk.f_bavail);
-                mib(disk.f_blocks.saturating_sub(kept), disk.f_frsize)
+                let reserved = disk.f_bfree.saturating_sub(disk.f_bavail);
+                mib(disk.f_blocks.saturating_sub(reserved), disk.f_frsize)
             }),
             ..Self::default()
         }
@@ -45,24 +45,24 @@ impl HostSample {
     pub fn is_disk_full(&self) -> bool {
         let total_mib = self.disk_total_mib.unwrap_or(u64::MAX);
         let free_mib = self.disk_free_mib.unwrap_or(u64::MAX);
-        free_mib < LEAST_FREE_MIB.min(total_mib / 20)
+        free_mib < MIN_FREE_MIB.min(total_mib / 20)
     }
 }
 
 /// Whether the disk with this folder is nearly full.
 pub fn is_disk_full(folder: &Path) -> bool {
-    HostSample::of_disk(folder).is_disk_full()
+    HostSample::from_disk(folder).is_disk_full()
 }
 
 /// Keeps the last reading, because processor use is a difference between two.
 #[derive(Debug)]
-pub(super) struct Host {
+pub(super) struct HostSampler {
     /// Absent where the system gives no readings.
     system: Option<Mutex<(System, Networks)>>,
     folder: PathBuf,
 }
 
-impl Host {
+impl HostSampler {
     pub(super) fn open(folder: &Path) -> Self {
         let opened = System::new().and_then(|system| Ok((system, Networks::new()?)));
         let opened = opened.inspect_err(
@@ -80,7 +80,7 @@ impl Host {
 
     /// The machine now; processor use since the last call.
     pub(super) fn read(&self) -> HostSample {
-        let mut sample = HostSample::of_disk(&self.folder);
+        let mut sample = HostSample::from_disk(&self.folder);
         let Some(system) = &self.system else {
             return sample;
         };

@@ -23,16 +23,16 @@ pub use host::HostSample;
 pub use quantities::Quantity;
 pub use sample::{DeviceCondition, DeviceSample, ForeignProcess, Sample};
 pub use simulated::{SimulatedDevices, SimulatedDevicesError};
-pub use unusable::Unusable;
+pub use unusable::UnusableGpu;
 
-use agent_core::{Device, HeldMemory, Key, MemoryCap};
-use agent_host::cgroups::{DEVICE_MEMORY, TREE, hand_on};
-use agent_host::info::has_unified_control_groups;
-use host::Host;
+use agent_core::{Device, DeviceMemoryUsage, Key, MemoryCap};
+use agent_host::cgroups::{CGROUP_ROOT, DEVICE_MEMORY, enable_controllers};
+use agent_host::info::has_cgroup_v2;
+use host::HostSampler;
 use nvml::{NoDevices, NvmlThread};
-use ownership::{Once, ProcFolder, Processes, Users, owner};
+use ownership::{ProcFs, ProcessCache, ProcessSource, UserNames, owner};
 use platform_transport::Backoff;
-use sample::Observed;
+use sample::GpuProcess;
 use simulated::readings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -41,13 +41,13 @@ use std::thread;
 use std::time::Duration;
 
 /// A driver's own numbers are averages over up to a second.
-const READ_DRIVER_EVERY: Duration = Duration::from_secs(1);
+const DRIVER_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The coordinator hears of so much at once: a thousand nodes must not keep it busy with temperatures.
-const TELL_EVERY: Duration = Duration::from_secs(10);
-const READ_FILE_EVERY: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const FILE_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// After the start of a node its driver may be late by minutes, and it may be installed by hand much later.
-const FIRST_LOOK_FOR_MORE: Duration = Duration::from_secs(5);
-const LONGEST_WITHOUT_LOOK: Duration = Duration::from_secs(600);
+const MIN_RESCAN_DELAY: Duration = Duration::from_secs(5);
+const MAX_RESCAN_DELAY: Duration = Duration::from_secs(600);
 
 /// Where the devices of this node come from.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -79,17 +79,17 @@ pub trait Telemetry: Send + Sync + 'static {
 
     /// Whether the driver offers devices that were not there when it was opened; absent: none is missing. Blocks for as
     /// long as opening it.
-    fn offers_more(&self) -> Option<bool>;
+    fn has_new_devices(&self) -> Option<bool>;
 
     /// How often it is worth reading.
-    fn sample_every(&self) -> Duration;
+    fn sample_interval(&self) -> Duration;
 
     /// How often it is worth telling the coordinator.
-    fn tell_every(&self) -> Duration;
+    fn report_interval(&self) -> Duration;
 
     /// One reading. `ours` are the root processes of live members: they, their descendants and their
     /// process groups are ours, every other process on a device is foreign.
-    fn sample(&self, ours: &[(Key, u32)]) -> Sample;
+    fn sample(&self, rank_roots: &[(Key, u32)]) -> Sample;
 
     /// How a device keeps a workload to a part of its memory; simulated ones do not.
     fn memory_cap(&self, device: &str) -> Option<MemoryCap>;
@@ -97,21 +97,16 @@ pub trait Telemetry: Send + Sync + 'static {
     /// How much memory of these devices our members hold; none while that is not known.
     fn held_memory(
         &self,
-        ours: &[(Key, u32)],
+        rank_roots: &[(Key, u32)],
         devices: BTreeSet<String>,
-    ) -> Option<Vec<HeldMemory>>;
+    ) -> Option<Vec<DeviceMemoryUsage>>;
 
     /// Has the driver hold a control group to so much memory of a device.
     ///
     /// # Errors
     ///
     /// In words, why it does not.
-    fn limit_memory(
-        &self,
-        device: &str,
-        control_group: &Path,
-        limit_mib: u64,
-    ) -> Result<(), String>;
+    fn limit_memory(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String>;
 }
 
 /// Opens the node's devices. Blocks for as long as the driver needs, at most half a minute.
@@ -121,31 +116,31 @@ pub fn open(
     source: &DeviceSource,
     node: &str,
     folder: &Path,
-    remembers: bool,
+    cache_inventory: bool,
 ) -> Arc<dyn Telemetry> {
     let devices = match source {
-        DeviceSource::Auto => match NvmlThread::open(remembers.then_some(folder)) {
-            Ok(nvml) => Devices::Real(Box::new(nvml)),
+        DeviceSource::Auto => match NvmlThread::open(cache_inventory.then_some(folder)) {
+            Ok(nvml) => DeviceBackend::Real(Box::new(nvml)),
             Err(mut none) => {
-                none.missing = none.missing.max(nvml::boards_in_machine());
-                Devices::None(none)
+                none.missing = none.missing.max(nvml::pci_gpu_count());
+                DeviceBackend::None(none)
             }
         },
-        DeviceSource::None => Devices::None(NoDevices::default()),
-        DeviceSource::Simulated { groups, readings } => Devices::Simulated {
+        DeviceSource::None => DeviceBackend::None(NoDevices::default()),
+        DeviceSource::Simulated { groups, readings } => DeviceBackend::Simulated {
             devices: simulated::devices(node, groups),
             readings: readings.clone(),
         },
     };
     let cuda_indices = match &devices {
-        Devices::Real(nvml) => CudaIndices::new(nvml.cuda_indices()),
-        Devices::None(_) | Devices::Simulated { .. } => CudaIndices::default(),
+        DeviceBackend::Real(nvml) => CudaIndices::new(nvml.cuda_indices()),
+        DeviceBackend::None(_) | DeviceBackend::Simulated { .. } => CudaIndices::default(),
     };
     Arc::new(NodeTelemetry {
         cuda_indices,
         devices,
-        host: Host::open(folder),
-        users: Users::read(),
+        host: HostSampler::open(folder),
+        users: UserNames::read(),
         folder: folder.to_owned(),
     })
 }
@@ -154,11 +149,11 @@ pub fn open(
 pub fn await_devices(telemetry: &Arc<dyn Telemetry>, found: fn()) {
     let telemetry = Arc::downgrade(telemetry);
     thread::spawn(move || {
-        let backoff = Backoff::new(FIRST_LOOK_FOR_MORE, LONGEST_WITHOUT_LOOK);
+        let backoff = Backoff::new(MIN_RESCAN_DELAY, MAX_RESCAN_DELAY);
         for retries in 0.. {
             thread::sleep(backoff.delay(retries));
-            let offers_more = telemetry.upgrade().and_then(|now| now.offers_more());
-            match offers_more {
+            let has_new_devices = telemetry.upgrade().and_then(|now| now.has_new_devices());
+            match has_new_devices {
                 Some(true) => {
                     tracing::info!("the driver offers devices that were not there before");
                     return found();
@@ -171,7 +166,7 @@ pub fn await_devices(telemetry: &Arc<dyn Telemetry>, found: fn()) {
 }
 
 #[derive(Debug)]
-enum Devices {
+enum DeviceBackend {
     None(NoDevices),
     Simulated {
         devices: Vec<Device>,
@@ -183,10 +178,10 @@ enum Devices {
 /// The telemetry of this node.
 #[derive(Debug)]
 struct NodeTelemetry {
-    devices: Devices,
+    devices: DeviceBackend,
     cuda_indices: CudaIndices,
-    host: Host,
-    users: Users,
+    host: HostSampler,
+    users: UserNames,
     /// Where it is written down which devices there are.
     folder: PathBuf,
 }
@@ -194,9 +189,9 @@ struct NodeTelemetry {
 impl Telemetry for NodeTelemetry {
     fn devices(&self) -> Vec<Device> {
         match &self.devices {
-            Devices::None(_) => Vec::new(),
-            Devices::Simulated { devices, .. } => devices.clone(),
-            Devices::Real(nvml) => nvml.devices().to_vec(),
+            DeviceBackend::None(_) => Vec::new(),
+            DeviceBackend::Simulated { devices, .. } => devices.clone(),
+            DeviceBackend::Real(nvml) => nvml.devices().to_vec(),
         }
     }
 
@@ -206,57 +201,57 @@ impl Telemetry for NodeTelemetry {
 
     fn driver_version(&self) -> String {
         match &self.devices {
-            Devices::Real(nvml) => nvml.driver_version().to_owned(),
-            Devices::None(none) => none.driver_version.clone(),
-            Devices::Simulated { .. } => String::new(),
+            DeviceBackend::Real(nvml) => nvml.driver_version().to_owned(),
+            DeviceBackend::None(none) => none.driver_version.clone(),
+            DeviceBackend::Simulated { .. } => String::new(),
         }
     }
 
-    fn offers_more(&self) -> Option<bool> {
+    fn has_new_devices(&self) -> Option<bool> {
         match &self.devices {
-            Devices::None(none) => (none.trouble.is_some() || none.missing > 0).then(|| {
+            DeviceBackend::None(none) => (none.problem.is_some() || none.missing > 0).then(|| {
                 let opened = || NvmlThread::open(Some(&self.folder));
-                !NvmlThread::is_stuck() && opened().is_ok_and(|nvml| nvml.trouble().is_none())
+                !NvmlThread::is_stuck() && opened().is_ok_and(|nvml| nvml.problem().is_none())
             }),
-            Devices::Simulated { .. } => None,
-            Devices::Real(nvml) => (nvml.missing() > 0).then(|| nvml.offers_more()),
+            DeviceBackend::Simulated { .. } => None,
+            DeviceBackend::Real(nvml) => (nvml.missing() > 0).then(|| nvml.has_new_devices()),
         }
     }
 
-    fn sample_every(&self) -> Duration {
+    fn sample_interval(&self) -> Duration {
         match &self.devices {
             // Who writes the file watches what comes of it.
-            Devices::Simulated {
+            DeviceBackend::Simulated {
                 readings: Some(_), ..
-            } => READ_FILE_EVERY,
-            _ => READ_DRIVER_EVERY,
+            } => FILE_SAMPLE_INTERVAL,
+            _ => DRIVER_SAMPLE_INTERVAL,
         }
     }
 
-    fn tell_every(&self) -> Duration {
+    fn report_interval(&self) -> Duration {
         match &self.devices {
-            Devices::Simulated {
+            DeviceBackend::Simulated {
                 readings: Some(_), ..
-            } => READ_FILE_EVERY,
-            _ => TELL_EVERY,
+            } => FILE_SAMPLE_INTERVAL,
+            _ => REPORT_INTERVAL,
         }
     }
 
-    fn sample(&self, ours: &[(Key, u32)]) -> Sample {
+    fn sample(&self, rank_roots: &[(Key, u32)]) -> Sample {
         let (devices, foreign) = match &self.devices {
-            Devices::None(_) => (Vec::new(), Vec::new()),
-            Devices::Simulated { devices, readings } => {
-                let told = readings.as_deref().map(readings::read).unwrap_or_default();
-                let sample = |device: &Device| readings::sample(device, &told);
+            DeviceBackend::None(_) => (Vec::new(), Vec::new()),
+            DeviceBackend::Simulated { devices, readings } => {
+                let values = readings.as_deref().map(readings::read).unwrap_or_default();
+                let sample = |device: &Device| readings::sample(device, &values);
                 (devices.iter().map(sample).collect(), Vec::new())
             }
-            Devices::Real(nvml) => match nvml.read() {
+            DeviceBackend::Real(nvml) => match nvml.read() {
                 Some(reading) => {
-                    let roots = ours.iter().map(|(_, root)| *root).collect();
-                    let foreign = foreign(
+                    let roots = rank_roots.iter().map(|(_, root)| *root).collect();
+                    let foreign = foreign_processes(
                         reading.processes,
                         &roots,
-                        &Once::of(&ProcFolder),
+                        &ProcessCache::new(&ProcFs),
                         &self.users,
                     );
                     (reading.devices, foreign)
@@ -273,20 +268,20 @@ impl Telemetry for NodeTelemetry {
             devices,
             host: self.host.read(),
             foreign,
-            driver_trouble: match &self.devices {
-                Devices::None(none) => none.trouble.clone(),
-                Devices::Simulated { .. } => None,
-                Devices::Real(nvml) => nvml.trouble(),
+            driver_problem: match &self.devices {
+                DeviceBackend::None(none) => none.problem.clone(),
+                DeviceBackend::Simulated { .. } => None,
+                DeviceBackend::Real(nvml) => nvml.problem(),
             },
             missing_devices: match &self.devices {
-                Devices::None(none) => none.missing,
-                Devices::Simulated { .. } => 0,
-                Devices::Real(nvml) => nvml.missing(),
+                DeviceBackend::None(none) => none.missing,
+                DeviceBackend::Simulated { .. } => 0,
+                DeviceBackend::Real(nvml) => nvml.missing(),
             },
             unusable: match &self.devices {
-                Devices::None(none) => none.unusable.clone(),
-                Devices::Simulated { .. } => BTreeSet::new(),
-                Devices::Real(nvml) => nvml.unusable().clone(),
+                DeviceBackend::None(none) => none.unusable.clone(),
+                DeviceBackend::Simulated { .. } => BTreeSet::new(),
+                DeviceBackend::Real(nvml) => nvml.unusable().clone(),
             },
             full_folder: None,
         };
@@ -296,41 +291,38 @@ impl Telemetry for NodeTelemetry {
 
     fn memory_cap(&self, device: &str) -> Option<MemoryCap> {
         match &self.devices {
-            Devices::Real(nvml) => nvml.memory_caps().get(device).map(|cap| match cap {
+            DeviceBackend::Real(nvml) => nvml.memory_caps().get(device).map(|cap| match cap {
                 // The driver speaks of the one tree for all, which older systems do not have.
-                MemoryCap::ControlGroup if !has_unified_control_groups() => MemoryCap::Watch,
+                MemoryCap::ControlGroup if !has_cgroup_v2() => MemoryCap::Watch,
                 cap => *cap,
             }),
-            Devices::None(_) | Devices::Simulated { .. } => None,
+            DeviceBackend::None(_) | DeviceBackend::Simulated { .. } => None,
         }
     }
 
     fn held_memory(
         &self,
-        ours: &[(Key, u32)],
+        rank_roots: &[(Key, u32)],
         devices: BTreeSet<String>,
-    ) -> Option<Vec<HeldMemory>> {
+    ) -> Option<Vec<DeviceMemoryUsage>> {
         match &self.devices {
-            Devices::Real(nvml) => {
-                Some(held(nvml.processes(devices)?, ours, &Once::of(&ProcFolder)))
-            }
-            Devices::None(_) | Devices::Simulated { .. } => None,
+            DeviceBackend::Real(nvml) => Some(memory_by_rank(
+                nvml.processes(devices)?,
+                rank_roots,
+                &ProcessCache::new(&ProcFs),
+            )),
+            DeviceBackend::None(_) | DeviceBackend::Simulated { .. } => None,
         }
     }
 
-    fn limit_memory(
-        &self,
-        device: &str,
-        control_group: &Path,
-        limit_mib: u64,
-    ) -> Result<(), String> {
+    fn limit_memory(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String> {
         match &self.devices {
-            Devices::Real(nvml) => {
+            DeviceBackend::Real(nvml) => {
                 // Engines hand it on to their containers, and service managers do not know it yet.
-                hand_on(Path::new(TREE), control_group, &[DEVICE_MEMORY]);
-                nvml.limit(device.to_owned(), control_group.into(), limit_mib)
+                enable_controllers(Path::new(CGROUP_ROOT), cgroup, &[DEVICE_MEMORY]);
+                nvml.limit(device.to_owned(), cgroup.into(), limit_mib)
             }
-            Devices::None(_) | Devices::Simulated { .. } => {
+            DeviceBackend::None(_) | DeviceBackend::Simulated { .. } => {
                 Err("it is not a real device".to_owned())
             }
         }
@@ -342,11 +334,11 @@ impl Telemetry for NodeTelemetry {
 const MPS_SERVER: &str = "nvidia-cuda-mps";
 
 /// Those of the observed processes that belong to none of our members.
-fn foreign(
-    observed: Vec<Observed>,
+fn foreign_processes(
+    observed: Vec<GpuProcess>,
     roots: &BTreeSet<u32>,
-    processes: &dyn Processes,
-    users: &Users,
+    processes: &dyn ProcessSource,
+    users: &UserNames,
 ) -> Vec<ForeignProcess> {
     observed
         .into_iter()
@@ -358,7 +350,7 @@ fn foreign(
                 device: seen.device,
                 process: seen.process,
                 operating_system_user,
-                is_of_own_user: process.user_id == rustix::process::geteuid().as_raw(),
+                is_agent_user: process.user_id == rustix::process::geteuid().as_raw(),
                 command: process.command,
                 memory_mib: seen.memory_mib,
                 is_computing: seen.is_computing,
@@ -368,12 +360,12 @@ fn foreign(
 }
 
 /// What the observed processes of our members hold, in sum for each member and device.
-fn held(
-    observed: Vec<Observed>,
-    ours: &[(Key, u32)],
-    processes: &dyn Processes,
-) -> Vec<HeldMemory> {
-    let keys: BTreeMap<u32, Key> = ours.iter().map(|(key, root)| (*root, *key)).collect();
+fn memory_by_rank(
+    observed: Vec<GpuProcess>,
+    rank_roots: &[(Key, u32)],
+    processes: &dyn ProcessSource,
+) -> Vec<DeviceMemoryUsage> {
+    let keys: BTreeMap<u32, Key> = rank_roots.iter().map(|(key, root)| (*root, *key)).collect();
     let roots = keys.keys().copied().collect();
     let mut sums = BTreeMap::<(Key, String), u64>::new();
     for seen in observed {
@@ -383,7 +375,7 @@ fn held(
         }
     }
     sums.into_iter()
-        .map(|((key, device), memory_mib)| HeldMemory {
+        .map(|((key, device), memory_mib)| DeviceMemoryUsage {
             key,
             device,
             memory_mib,
@@ -396,8 +388,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_is_not_ours_is_told_with_its_user_and_command() {
-        let observed = |process| Observed {
+    fn reports_foreign_process_with_user_and_command() {
+        let observed = |process| GpuProcess {
             device: "GPU-1".to_owned(),
             process,
             memory_mib: Some(512),
@@ -405,25 +397,25 @@ mod tests {
         };
         let own = std::process::id();
         let gone = u32::MAX;
-        let users = Users::read();
-        let seen = foreign(
+        let users = UserNames::read();
+        let seen = foreign_processes(
             vec![observed(own), observed(gone)],
             &BTreeSet::new(),
-            &ProcFolder,
+            &ProcFs,
             &users,
         );
         assert_eq!(seen.len(), 1);
         assert_eq!((seen[0].process, seen[0].memory_mib), (own, Some(512)));
         assert!(!seen[0].command.is_empty() && !seen[0].operating_system_user.is_empty());
-        assert!(seen[0].is_of_own_user);
-        let ours = BTreeSet::from([own]);
-        assert!(foreign(vec![observed(own)], &ours, &ProcFolder, &users).is_empty());
+        assert!(seen[0].is_agent_user);
+        let rank_roots = BTreeSet::from([own]);
+        assert!(foreign_processes(vec![observed(own)], &rank_roots, &ProcFs, &users).is_empty());
     }
 
     #[test]
-    fn the_server_through_which_runs_share_a_device_is_nobodys_use_of_it() {
+    fn mps_server_is_not_a_foreign_process() {
         struct Named(&'static str);
-        impl Processes for Named {
+        impl ProcessSource for Named {
             fn process(&self, _: u32) -> Option<ownership::Process> {
                 Some(ownership::Process {
                     parent: 1,
@@ -433,25 +425,25 @@ mod tests {
                 })
             }
 
-            fn mark(&self, _: u32) -> Option<Vec<u8>> {
+            fn run_marker(&self, _: u32) -> Option<Vec<u8>> {
                 None
             }
         }
         let seen = |command| {
-            let observed = Observed {
+            let observed = GpuProcess {
                 device: "GPU-1".to_owned(),
                 process: 7,
                 memory_mib: Some(30),
                 is_computing: true,
             };
             let roots = BTreeSet::new();
-            foreign(vec![observed], &roots, &Named(command), &Users::read()).len()
+            foreign_processes(vec![observed], &roots, &Named(command), &UserNames::read()).len()
         };
         assert_eq!([seen("python"), seen("nvidia-cuda-mps")], [1, 0]);
     }
 
     #[test]
-    fn simulated_devices_have_a_sample_without_a_single_made_up_reading() {
+    fn simulated_devices_have_no_readings_by_default() {
         let source = DeviceSource::Simulated {
             groups: vec!["2xT4".parse().unwrap()],
             readings: None,

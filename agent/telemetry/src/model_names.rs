@@ -5,13 +5,13 @@
 
 /// Amounts of memory that boards are sold with. The driver reports somewhat less than the label says
 /// (a T4 of 16 GB shows 15 GiB), so the next label up is the one users know.
-const SOLD_GIB: [u32; 27] = [
+const ADVERTISED_GIB: [u32; 27] = [
     2, 3, 4, 6, 8, 10, 11, 12, 16, 20, 24, 32, 40, 48, 64, 72, 80, 94, 96, 120, 128, 141, 144, 180,
     192, 256, 288,
 ];
 
 /// Words of a product name that say nothing a user would ask for.
-const LEFT_OUT: [&str; 9] = [
+const IGNORED_WORDS: [&str; 9] = [
     "nvidia",
     "tesla",
     "geforce",
@@ -36,13 +36,13 @@ pub fn shorten(name: &str, memory_mib: u64) -> String {
         if lower == "mig" {
             // A slice of a board is named by its profile: "MIG 1g.10gb".
             slice = parts.next().map(str::to_ascii_lowercase);
-        } else if let Some(gib) = gigabytes(&lower) {
+        } else if let Some(gib) = parse_gigabytes(&lower) {
             labelled_gib = Some(gib);
-        } else if !LEFT_OUT.contains(&lower.as_str())
+        } else if !IGNORED_WORDS.contains(&lower.as_str())
             && !lower.starts_with("sxm")
             && !lower.starts_with("hbm")
         {
-            words.push(plain(word));
+            words.push(sanitize(word));
         }
     }
     words.retain(|word| !word.is_empty());
@@ -52,18 +52,18 @@ pub fn shorten(name: &str, memory_mib: u64) -> String {
         words.join("-")
     };
     match slice {
-        Some(profile) => format!("{family}-{}", plain(&profile)),
+        Some(profile) => format!("{family}-{}", sanitize(&profile)),
         None => format!("{family}-{}G", memory_gib(labelled_gib, memory_mib)),
     }
 }
 
 /// Of "80gb".
-fn gigabytes(word: &str) -> Option<u32> {
+fn parse_gigabytes(word: &str) -> Option<u32> {
     word.strip_suffix("gb")?.parse().ok()
 }
 
 /// A model is typed on command lines: letters, digits and dots only.
-fn plain(word: &str) -> String {
+fn sanitize(word: &str) -> String {
     word.chars()
         .filter(|letter| letter.is_ascii_alphanumeric() || *letter == '.')
         .collect()
@@ -77,7 +77,7 @@ fn memory_gib(labelled_gib: Option<u32>, memory_mib: u64) -> u64 {
     {
         return gib;
     }
-    SOLD_GIB
+    ADVERTISED_GIB
         .iter()
         .map(|gib| u64::from(*gib))
         .find(|gib| gib * 1024 >= memory_mib)
@@ -89,7 +89,7 @@ mod tests {
     use super::shorten;
 
     #[test]
-    fn products_get_the_names_that_users_ask_for() {
+    fn shortens_known_product_names() {
         let table = [
             ("NVIDIA A100-SXM4-80GB", 81_920, "A100-80G"),
             ("NVIDIA A100-PCIE-40GB", 40_960, "A100-40G"),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_product_still_gets_a_name_that_can_be_typed() {
+    fn sanitizes_unknown_product_names() {
         assert_eq!(shorten("", 1_024), "GPU-2G");
         assert_eq!(shorten("NVIDIA Z9 (rev/2) ™", 400_000), "Z9-rev2-391G");
     }

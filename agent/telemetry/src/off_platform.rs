@@ -9,26 +9,26 @@ use std::collections::BTreeMap;
 
 const HOUR_US: u64 = 3_600 * 1_000_000;
 /// Between two samples that far apart, as after a driver that hung, nothing is known of the rest.
-const LONGEST_SECONDS: f64 = 10.0;
+const MAX_SAMPLE_GAP_SECONDS: f64 = 10.0;
 /// Users and commands told apart, of an hour and in all: a name costs a process nothing.
-const MOST_KINDS: usize = 200;
+const MAX_USAGE_KEYS: usize = 200;
 const OTHERS: &str = "(others)";
 
 /// Operating-system user and command.
-pub(crate) type Kind = (String, String);
+pub(crate) type UsageKey = (String, String);
 
 /// What was counted.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct OffPlatform {
+pub struct OffPlatformUsage {
     /// When the count began; 0: it has not.
     since_us: u64,
     /// Device-seconds since then.
-    total: BTreeMap<Kind, f64>,
+    total: BTreeMap<UsageKey, f64>,
     /// Device-seconds by the beginning of the hour.
-    hours: BTreeMap<u64, BTreeMap<Kind, f64>>,
+    hours: BTreeMap<u64, BTreeMap<UsageKey, f64>>,
 }
 
-impl OffPlatform {
+impl OffPlatformUsage {
     /// Counts the time since the last sample. A device with several such processes is shared among them: nobody
     /// can use more devices than there are.
     pub fn add(&mut self, sample: &Sample, seconds: f64, now_us: u64) {
@@ -38,27 +38,30 @@ impl OffPlatform {
         let hour_us = now_us - now_us % HOUR_US;
         self.hours
             .retain(|known, _| known.abs_diff(hour_us) <= HOUR_US);
-        let computing = || sample.foreign.iter().filter(|one| one.is_computing);
-        for one in computing() {
-            let sharing = computing().filter(|other| other.device == one.device);
-            let seconds = seconds.min(LONGEST_SECONDS) / sharing.count() as f64;
-            let kind = (one.operating_system_user.clone(), one.command.clone());
+        let computing = || sample.foreign.iter().filter(|process| process.is_computing);
+        for process in computing() {
+            let sharing = computing().filter(|other| other.device == process.device);
+            let seconds = seconds.min(MAX_SAMPLE_GAP_SECONDS) / sharing.count() as f64;
+            let key = (
+                process.operating_system_user.clone(),
+                process.command.clone(),
+            );
             let hour = self.hours.entry(hour_us).or_default();
             for count in [&mut self.total, hour] {
-                let is_known = count.len() < MOST_KINDS || count.contains_key(&kind);
-                let kind = if is_known {
-                    kind.clone()
+                let is_known = count.len() < MAX_USAGE_KEYS || count.contains_key(&key);
+                let key = if is_known {
+                    key.clone()
                 } else {
                     (OTHERS.to_owned(), OTHERS.to_owned())
                 };
-                *count.entry(kind).or_default() += seconds;
+                *count.entry(key).or_default() += seconds;
             }
         }
     }
 
     /// Device-seconds in all.
-    pub fn total(&self) -> impl Iterator<Item = (&Kind, f64)> {
-        self.total.iter().map(|(kind, seconds)| (kind, *seconds))
+    pub fn total(&self) -> impl Iterator<Item = (&UsageKey, f64)> {
+        self.total.iter().map(|(key, seconds)| (key, *seconds))
     }
 
     /// When the count began.
@@ -67,10 +70,10 @@ impl OffPlatform {
     }
 
     /// Device-microseconds by the beginning of the hour.
-    pub fn hours(&self) -> impl Iterator<Item = (u64, &Kind, u64)> {
-        self.hours.iter().flat_map(|(hour_us, kinds)| {
-            let kinds = kinds.iter();
-            kinds.map(|(kind, seconds)| (*hour_us, kind, (seconds * 1e6) as u64))
+    pub fn hours(&self) -> impl Iterator<Item = (u64, &UsageKey, u64)> {
+        self.hours.iter().flat_map(|(hour_us, usage)| {
+            let usage = usage.iter();
+            usage.map(|(key, seconds)| (*hour_us, key, (seconds * 1e6) as u64))
         })
     }
 }
@@ -85,7 +88,7 @@ mod tests {
             device: (*device).to_owned(),
             process: 7,
             operating_system_user: (*user).to_owned(),
-            is_of_own_user: false,
+            is_agent_user: false,
             command: (*command).to_owned(),
             memory_mib: Some(0),
             is_computing: true,
@@ -97,13 +100,13 @@ mod tests {
     }
 
     #[test]
-    fn a_device_counts_once_however_many_share_it() {
+    fn shared_device_time_is_split_between_processes() {
         let sample = used(&[
             ("GPU-1", "ada", "python3"),
             ("GPU-1", "ben", "python3"),
             ("GPU-2", "ada", "python3"),
         ]);
-        let mut count = OffPlatform::default();
+        let mut count = OffPlatformUsage::default();
         count.add(&sample, 1.0, 7);
         count.add(&sample, 1.0, 8);
         let key = |user: &str| (user.to_owned(), "python3".to_owned());
@@ -114,10 +117,10 @@ mod tests {
     }
 
     #[test]
-    fn the_hour_before_is_told_for_one_more_and_time_that_nobody_saw_is_not_counted() {
+    fn retains_previous_hour_and_caps_sample_gaps() {
         let sample = used(&[("GPU-1", "ada", "python3")]);
-        let mut count = OffPlatform::default();
-        let hours = |count: &OffPlatform| -> Vec<_> {
+        let mut count = OffPlatformUsage::default();
+        let hours = |count: &OffPlatformUsage| -> Vec<_> {
             let hours = count.hours();
             hours.map(|(hour, _, gpu_us)| (hour, gpu_us)).collect()
         };
@@ -134,12 +137,12 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_always_has_another_name_fills_no_memory() {
-        let mut count = OffPlatform::default();
-        for number in 0..MOST_KINDS + 50 {
+    fn limits_number_of_distinct_commands() {
+        let mut count = OffPlatformUsage::default();
+        for number in 0..MAX_USAGE_KEYS + 50 {
             count.add(&used(&[("GPU-1", "eve", &number.to_string())]), 1.0, 1);
         }
-        assert_eq!(count.hours().count(), MOST_KINDS + 1);
+        assert_eq!(count.hours().count(), MAX_USAGE_KEYS + 1);
         let others = (OTHERS.to_owned(), OTHERS.to_owned());
         assert_eq!(count.total().next(), Some((&others, 50.0)));
     }

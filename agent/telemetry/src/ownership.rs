@@ -1,7 +1,7 @@
 //! Whose a process on a device is: ours by descent, by process group or by what it was started with, else foreign, by
 //! OS user.
 //!
-//! Pure but for [`ProcFolder`], which reads `/proc`. A process that `/proc` does not show (it has just
+//! Pure but for [`ProcFs`], which reads `/proc`. A process that `/proc` does not show (it has just
 //! ended, or lives in another pid namespace) is nobody's: what cannot be known is not reported.
 
 use agent_host::processes::variables_now;
@@ -27,69 +27,70 @@ pub struct Process {
 }
 
 /// Where processes are looked up.
-pub trait Processes {
+pub trait ProcessSource {
     /// The process, if it lives.
     fn process(&self, process: u32) -> Option<Process>;
 
     /// What a run's processes have in common and no others have.
-    fn mark(&self, process: u32) -> Option<Vec<u8>>;
+    fn run_marker(&self, process: u32) -> Option<Vec<u8>>;
 }
 
 /// Looks each process up once: those on the devices of a run have their ancestors in common.
-pub struct Once<'a> {
-    processes: &'a dyn Processes,
+pub struct ProcessCache<'a> {
+    processes: &'a dyn ProcessSource,
     found: RefCell<BTreeMap<u32, Option<Process>>>,
-    marks: RefCell<BTreeMap<u32, Option<Vec<u8>>>>,
+    markers: RefCell<BTreeMap<u32, Option<Vec<u8>>>>,
 }
 
-impl<'a> Once<'a> {
+impl<'a> ProcessCache<'a> {
     /// For one look at all devices.
-    pub fn of(processes: &'a dyn Processes) -> Self {
+    pub fn new(processes: &'a dyn ProcessSource) -> Self {
         Self {
             processes,
             found: RefCell::default(),
-            marks: RefCell::default(),
+            markers: RefCell::default(),
         }
     }
 }
 
-impl Processes for Once<'_> {
+impl ProcessSource for ProcessCache<'_> {
     fn process(&self, process: u32) -> Option<Process> {
         let mut found = self.found.borrow_mut();
-        let look = || self.processes.process(process);
-        found.entry(process).or_insert_with(look).clone()
+        let lookup = || self.processes.process(process);
+        found.entry(process).or_insert_with(lookup).clone()
     }
 
-    fn mark(&self, process: u32) -> Option<Vec<u8>> {
-        let mut marks = self.marks.borrow_mut();
-        let look = || self.processes.mark(process);
-        marks.entry(process).or_insert_with(look).clone()
+    fn run_marker(&self, process: u32) -> Option<Vec<u8>> {
+        let mut markers = self.markers.borrow_mut();
+        let lookup = || self.processes.run_marker(process);
+        markers.entry(process).or_insert_with(lookup).clone()
     }
 }
 
 /// Longest chain of parents followed; a cycle cannot exist, but a process may change while we look.
-const LIMIT_ANCESTORS: usize = 256;
-const READ_WITHIN: Duration = Duration::from_millis(100);
+const MAX_ANCESTORS: usize = 256;
+const MARKER_READ_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The one of `roots` from which a process descends, or with which it shares a process group. One that has left both, as
 /// daemons do, still has the mark of its run, and its user: a mark can be copied.
-pub fn owner(process: u32, roots: &BTreeSet<u32>, processes: &dyn Processes) -> Option<u32> {
+pub fn owner(process: u32, roots: &BTreeSet<u32>, processes: &dyn ProcessSource) -> Option<u32> {
     if roots.is_empty() {
         return None;
     }
     ancestor(process, roots, processes).or_else(|| {
         let user = |process| Some(processes.process(process)?.user_id);
-        let (mark, of_user) = (processes.mark(process)?, user(process)?);
-        let is_of = |root: &u32| {
-            user(*root) == Some(of_user) && processes.mark(*root).as_ref() == Some(&mark)
+        let (run_marker, user_id) = (processes.run_marker(process)?, user(process)?);
+        let matches_root = |root: &u32| {
+            user(*root) == Some(user_id)
+                && processes.run_marker(*root).as_ref() == Some(&run_marker)
         };
-        roots.iter().copied().find(is_of)
+        roots.iter().copied().find(matches_root)
     })
 }
 
-fn ancestor(process: u32, roots: &BTreeSet<u32>, processes: &dyn Processes) -> Option<u32> {
+fn ancestor(process: u32, roots: &BTreeSet<u32>, processes: &dyn ProcessSource) -> Option<u32> {
     let mut current = process;
-    for _ in 0..LIMIT_ANCESTORS {
+    for _ in 0..MAX_ANCESTORS {
         if roots.contains(&current) {
             return Some(current);
         }
@@ -108,45 +109,45 @@ fn ancestor(process: u32, roots: &BTreeSet<u32>, processes: &dyn Processes) -> O
 
 /// Reads `/proc`.
 #[derive(Debug, Default)]
-pub struct ProcFolder;
+pub struct ProcFs;
 
-impl Processes for ProcFolder {
+impl ProcessSource for ProcFs {
     fn process(&self, process: u32) -> Option<Process> {
         let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
         let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
         parse(&stat, &status)
     }
 
-    fn mark(&self, process: u32) -> Option<Vec<u8>> {
-        static READER: Mutex<Option<Reader>> = Mutex::new(None);
+    fn run_marker(&self, process: u32) -> Option<Vec<u8>> {
+        static READER: Mutex<Option<MarkerReader>> = Mutex::new(None);
         let mut reader = READER.lock().unwrap_or_else(PoisonError::into_inner);
-        reader.get_or_insert_with(Reader::start).read(process)
+        reader.get_or_insert_with(MarkerReader::start).read(process)
     }
 }
 
 /// Reads marks on a thread of its own: the kernel has a reader wait while the process changes its memory, and one that
 /// hangs in a driver may do so for ever.
 #[derive(Debug)]
-struct Reader {
-    asked: mpsc::Sender<u32>,
+struct MarkerReader {
+    requests: mpsc::Sender<u32>,
     read: mpsc::Receiver<Option<Vec<u8>>>,
     /// Answers that came too late for who had asked.
     overdue: usize,
 }
 
-impl Reader {
+impl MarkerReader {
     fn start() -> Self {
-        let (asked, questions) = mpsc::channel();
-        let (answers, read) = mpsc::channel();
+        let (requests, request_receiver) = mpsc::channel();
+        let (response_sender, read) = mpsc::channel();
         thread::spawn(move || {
-            for process in questions {
-                if answers.send(mark_of(process)).is_err() {
+            for process in request_receiver {
+                if response_sender.send(read_run_marker(process)).is_err() {
                     return;
                 }
             }
         });
         Self {
-            asked,
+            requests,
             read,
             overdue: 0,
         }
@@ -157,14 +158,14 @@ impl Reader {
             self.read.try_recv().ok()?;
             self.overdue -= 1;
         }
-        self.asked.send(process).ok()?;
-        let answer = self.read.recv_timeout(READ_WITHIN);
-        self.overdue += usize::from(answer.is_err());
-        answer.ok()?
+        self.requests.send(process).ok()?;
+        let response = self.read.recv_timeout(MARKER_READ_TIMEOUT);
+        self.overdue += usize::from(response.is_err());
+        response.ok()?
     }
 }
 
-fn mark_of(process: u32) -> Option<Vec<u8>> {
+fn read_run_marker(process: u32) -> Option<Vec<u8>> {
     let folder = format!("/proc/{process}");
     // In containers all spools have one name.
     let names = ["PLATFORM_SPOOL", "PLATFORM_RUN_ID"];
@@ -198,29 +199,31 @@ fn parse(stat: &str, status: &str) -> Option<Process> {
 }
 
 /// How long a company's directory may take to say who somebody is. Until then nobody is told of them.
-const NAMED_WITHIN: Duration = Duration::from_secs(2);
+const USER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A directory that does not know somebody, or was away, is asked again.
-const NAME_AGAIN: Duration = Duration::from_secs(600);
+const USER_LOOKUP_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// What is known of a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Name {
-    Known(String),
-    AskedAt(Instant),
+enum UserLookup {
+    Resolved(String),
+    RequestedAt(Instant),
 }
 
 /// Names of users by id: those of this machine, and for the others what its name service says.
 #[derive(Debug, Default)]
-pub struct Users {
-    names: Arc<Mutex<BTreeMap<u32, Name>>>,
+pub struct UserNames {
+    names: Arc<Mutex<BTreeMap<u32, UserLookup>>>,
 }
 
-impl Users {
+impl UserNames {
     /// Reads `/etc/passwd`.
     pub fn read() -> Self {
         let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
         let names = parse_users(&passwd).into_iter();
-        let names = names.map(|(id, name)| (id, Name::Known(name))).collect();
+        let names = names
+            .map(|(id, name)| (id, UserLookup::Resolved(name)))
+            .collect();
         Self {
             names: Arc::new(Mutex::new(names)),
         }
@@ -230,23 +233,24 @@ impl Users {
     pub fn name(&self, user_id: u32) -> Option<String> {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         match names.get(&user_id) {
-            Some(Name::Known(name)) => return Some(name.clone()),
-            Some(Name::AskedAt(at)) if at.elapsed() < NAMED_WITHIN => return None,
-            Some(Name::AskedAt(at)) if at.elapsed() < NAME_AGAIN => {
+            Some(UserLookup::Resolved(name)) => return Some(name.clone()),
+            Some(UserLookup::RequestedAt(at)) if at.elapsed() < USER_LOOKUP_TIMEOUT => return None,
+            Some(UserLookup::RequestedAt(at)) if at.elapsed() < USER_LOOKUP_RETRY_DELAY => {
                 return Some(format!("uid {user_id}"));
             }
-            Some(Name::AskedAt(_)) | None => {}
+            Some(UserLookup::RequestedAt(_)) | None => {}
         }
-        names.insert(user_id, Name::AskedAt(Instant::now()));
+        names.insert(user_id, UserLookup::RequestedAt(Instant::now()));
         let names = Arc::clone(&self.names);
         thread::spawn(move || {
-            let asked = Command::new("getent")
+            let output = Command::new("getent")
                 .args(["passwd", &user_id.to_string()])
                 .output();
-            let told = asked.map(|answer| String::from_utf8_lossy(&answer.stdout).into_owned());
-            if let Some(name) = parse_users(&told.unwrap_or_default()).remove(&user_id) {
+            let stdout =
+                output.map(|response| String::from_utf8_lossy(&response.stdout).into_owned());
+            if let Some(name) = parse_users(&stdout.unwrap_or_default()).remove(&user_id) {
                 let mut names = names.lock().unwrap_or_else(PoisonError::into_inner);
-                names.insert(user_id, Name::Known(name));
+                names.insert(user_id, UserLookup::Resolved(name));
             }
         });
         None
@@ -270,8 +274,8 @@ fn parse_users(passwd: &str) -> BTreeMap<u32, String> {
 }
 
 /// Whether a process belongs to what began with one of `roots`.
-pub fn own_by_descent(process: u32, roots: &BTreeSet<u32>) -> bool {
-    owner(process, roots, &ProcFolder).is_some()
+pub fn belongs_to_run(process: u32, roots: &BTreeSet<u32>) -> bool {
+    owner(process, roots, &ProcFs).is_some()
 }
 
 #[cfg(test)]
@@ -280,12 +284,12 @@ mod tests {
 
     struct Table(BTreeMap<u32, Process>);
 
-    impl Processes for Table {
+    impl ProcessSource for Table {
         fn process(&self, process: u32) -> Option<Process> {
             self.0.get(&process).cloned()
         }
 
-        fn mark(&self, process: u32) -> Option<Vec<u8>> {
+        fn run_marker(&self, process: u32) -> Option<Vec<u8>> {
             let is_of_run = matches!(process, 100 | 104);
             is_of_run.then(|| b"run-1".to_vec())
         }
@@ -305,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grandchild_an_orphan_of_the_group_and_a_daemon_are_ours_and_a_notebook_is_not() {
+    fn attributes_descendants_orphans_and_daemons_to_run() {
         let roots = BTreeSet::from([100]);
         let processes = table(&[
             (100, 50, 100),
@@ -322,13 +326,13 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_of_parents_that_never_ends_is_given_up() {
+    fn ancestor_walk_terminates_on_cycle() {
         let processes = table(&[(7, 8, 7), (8, 7, 8)]);
         assert_eq!(owner(7, &BTreeSet::from([100]), &processes), None);
     }
 
     #[test]
-    fn a_command_with_parentheses_and_spaces_is_read_whole() {
+    fn parses_command_with_parentheses_and_spaces() {
         let stat = "42 (my (odd) tool) S 7 42 42 0 -1 4194560";
         let status = "Name:\tmy\nUid:\t1000\t1000\t1000\t1000\n";
         let expected = Process {
@@ -342,25 +346,25 @@ mod tests {
     }
 
     #[test]
-    fn this_very_process_is_found_and_is_its_own_descendant() {
+    fn root_process_owns_itself() {
         let own = std::process::id();
-        assert!(ProcFolder.process(own).is_some());
-        assert_eq!(owner(own, &BTreeSet::from([own]), &ProcFolder), Some(own));
+        assert!(ProcFs.process(own).is_some());
+        assert_eq!(owner(own, &BTreeSet::from([own]), &ProcFs), Some(own));
     }
 
     #[test]
-    fn users_are_told_by_name_and_strangers_by_number() {
+    fn resolves_user_names_and_falls_back_to_uid() {
         let passwd = "root:x:0:0::/root:/bin/sh\nada:x:1000:1000::/:\nalias:x:1000:1::/:\nbad";
         assert_eq!(parse_users(passwd)[&1000], "ada");
         // Not read, so that the name service is asked.
-        let users = Users::default();
-        let answer = |user_id| loop {
+        let users = UserNames::default();
+        let resolve = |user_id| loop {
             if let Some(name) = users.name(user_id) {
                 return name;
             }
             thread::yield_now();
         };
-        assert_eq!(answer(0), "root");
-        assert_eq!(answer(4_000_000_001), "uid 4000000001");
+        assert_eq!(resolve(0), "root");
+        assert_eq!(resolve(4_000_000_001), "uid 4000000001");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Control groups would be simpler, but a run without a container has one only where the agent may create it.
 
-use super::ownership::{Once, ProcFolder, Process, Processes, owner};
+use super::ownership::{ProcFs, Process, ProcessCache, ProcessSource, owner};
 use agent_core::Key;
 use agent_host::processes::{self, field};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,7 @@ impl ProcessTree {
         let starts = root_ids.iter().filter_map(|id| all.0.get(id));
         let oldest_us = starts.map(|stat| stat.started_us).min().unwrap_or(u64::MAX);
         all.0.retain(|_, stat| stat.started_us >= oldest_us);
-        let lookup = Once::of(&all);
+        let lookup = ProcessCache::new(&all);
         let mut trees = BTreeMap::<Key, Self>::new();
         for (id, stat) in &all.0 {
             if let Some(key) = owner(*id, &root_ids, &lookup).and_then(|root| roots.get(&root)) {
@@ -109,7 +109,7 @@ impl ProcessTree {
     }
 }
 
-impl Processes for ProcessTree {
+impl ProcessSource for ProcessTree {
     fn process(&self, process: u32) -> Option<Process> {
         self.0.get(&process).map(|stat| Process {
             parent: stat.parent,
@@ -119,8 +119,8 @@ impl Processes for ProcessTree {
         })
     }
 
-    fn mark(&self, process: u32) -> Option<Vec<u8>> {
-        ProcFolder.mark(process)
+    fn run_marker(&self, process: u32) -> Option<Vec<u8>> {
+        ProcFs.run_marker(process)
     }
 }
 

@@ -4,7 +4,7 @@
 //! whoever adds lines up takes `max by (UUID)` first. The format is Prometheus' own
 //! (<https://prometheus.io/docs/instrumenting/exposition_formats/>).
 
-use super::off_platform::OffPlatform;
+use super::off_platform::OffPlatformUsage;
 use super::{DeviceCondition, Quantity, Sample};
 use agent_core::{Assignment, Device};
 use http::{Method, Request, Response, StatusCode, header};
@@ -13,7 +13,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use platform_transport::Strangers;
+use platform_transport::PreAuthLimiter;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Write;
@@ -23,22 +23,22 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 
 /// Scrapers at once that have not asked yet: more than one or two are a mistake of theirs.
-const MOST_CONNECTIONS: usize = 16;
+const MAX_PENDING_CONNECTIONS: usize = 16;
 /// Between two tries to have a port that another program has.
-const LISTEN_AGAIN: Duration = Duration::from_secs(5);
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// For a request's head.
-const HEAD_WITHIN: Duration = Duration::from_secs(5);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A run on a device, as labels tell it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
+pub struct RunLabels {
     run: String,
     tenant: String,
     user: String,
     tags: BTreeMap<String, String>,
 }
 
-impl Holder {
+impl RunLabels {
     /// The labels of the assigned run.
     pub fn of(assignment: &Assignment) -> Self {
         let workload = &assignment.workload;
@@ -53,7 +53,7 @@ impl Holder {
 
 /// All that is told of a node.
 #[derive(Debug, Clone, Default)]
-pub struct Told {
+pub struct NodeSnapshot {
     /// The node's name.
     pub node: String,
     /// The node's GPUs.
@@ -61,51 +61,53 @@ pub struct Told {
     /// The latest reading.
     pub sample: Sample,
     /// By device id.
-    pub holders: BTreeMap<String, Vec<Holder>>,
+    pub holders: BTreeMap<String, Vec<RunLabels>>,
     /// GPU time of processes that belong to no run.
-    pub off_platform: OffPlatform,
+    pub off_platform: OffPlatformUsage,
 }
 
 /// The newest, for whoever asks.
 #[derive(Debug, Clone, Default)]
-pub struct Board(Arc<Mutex<Option<Arc<Told>>>>);
+pub struct MetricsExporter(Arc<Mutex<Option<Arc<NodeSnapshot>>>>);
 
-impl Board {
+impl MetricsExporter {
     /// Replaces what the next scrape returns.
-    pub fn put(&self, told: Told) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(told));
+    pub fn publish(&self, snapshot: NodeSnapshot) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(snapshot));
     }
 
     fn text(&self) -> String {
-        let told = self
+        let snapshot = self
             .0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        told.map(|told| text(&told)).unwrap_or_default()
+        snapshot
+            .map(|snapshot| render(&snapshot))
+            .unwrap_or_default()
     }
 }
 
 /// Listens at `address` as soon as it is free, and answers: the node's runs matter more than who has its port.
-pub async fn serve_at(address: SocketAddr, board: Board, process: fn() -> String) {
-    let mut has_told = false;
+pub async fn serve_at(address: SocketAddr, exporter: MetricsExporter, process: fn() -> String) {
+    let mut has_logged = false;
     let listener = loop {
         match TcpListener::bind(address).await {
             Ok(listener) => break listener,
             Err(error) => {
-                if !std::mem::replace(&mut has_told, true) {
+                if !std::mem::replace(&mut has_logged, true) {
                     tracing::warn!(%address, %error, "nobody can read metrics yet: does another exporter listen there?");
                 }
-                tokio::time::sleep(LISTEN_AGAIN).await;
+                tokio::time::sleep(BIND_RETRY_DELAY).await;
             }
         }
     };
-    serve(listener, board, process).await;
+    serve(listener, exporter, process).await;
 }
 
 /// Answers `GET /metrics`, with what the process counts of itself behind it, until it is dropped.
-async fn serve(listener: TcpListener, board: Board, process: fn() -> String) {
-    let strangers = Strangers::new(MOST_CONNECTIONS, HEAD_WITHIN);
+async fn serve(listener: TcpListener, exporter: MetricsExporter, process: fn() -> String) {
+    let pending = PreAuthLimiter::new(MAX_PENDING_CONNECTIONS, HEADER_READ_TIMEOUT);
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
@@ -116,20 +118,20 @@ async fn serve(listener: TcpListener, board: Board, process: fn() -> String) {
                 continue;
             }
         };
-        let (board, standing) = (board.clone(), strangers.admit());
+        let (exporter, connection) = (exporter.clone(), pending.admit());
         tokio::spawn(async move {
-            let answer = service_fn(|request: Request<Incoming>| {
-                standing.is_known_now();
-                let answer = answer(&request, || board.text() + &process());
-                async move { Ok::<_, Infallible>(answer) }
+            let response = service_fn(|request: Request<Incoming>| {
+                connection.mark_authenticated();
+                let response = respond(&request, || exporter.text() + &process());
+                async move { Ok::<_, Infallible>(response) }
             });
             let served = http1::Builder::new()
                 .timer(TokioTimer::new())
-                .header_read_timeout(HEAD_WITHIN)
-                .serve_connection(TokioIo::new(stream), answer);
+                .header_read_timeout(HEADER_READ_TIMEOUT)
+                .serve_connection(TokioIo::new(stream), response);
             let served = tokio::select! {
                 served = served => served,
-                () = Arc::clone(&standing).has_to_leave() => return,
+                () = Arc::clone(&connection).evicted() => return,
             };
             if let Err(error) = served {
                 tracing::debug!(%error, "a scraper left early");
@@ -138,7 +140,7 @@ async fn serve(listener: TcpListener, board: Board, process: fn() -> String) {
     }
 }
 
-fn answer<B>(request: &Request<B>, text: impl FnOnce() -> String) -> Response<Full<Bytes>> {
+fn respond<B>(request: &Request<B>, text: impl FnOnce() -> String) -> Response<Full<Bytes>> {
     let (status, kind, body) = if request.uri().path() != "/metrics" {
         (
             StatusCode::NOT_FOUND,
@@ -167,59 +169,59 @@ fn answer<B>(request: &Request<B>, text: impl FnOnce() -> String) -> Response<Fu
 
 type Labels = Vec<(String, String)>;
 
-fn text(told: &Told) -> String {
-    let mut lines = Lines::default();
-    let labels = labels(told);
-    let of_each = |of: &dyn Fn(&super::DeviceSample) -> Option<f64>| -> Vec<(Labels, f64)> {
-        let devices = told.sample.devices.iter();
+fn render(snapshot: &NodeSnapshot) -> String {
+    let mut lines = ExpositionWriter::default();
+    let labels = labels(snapshot);
+    let per_device = |of: &dyn Fn(&super::DeviceSample) -> Option<f64>| -> Vec<(Labels, f64)> {
+        let devices = snapshot.sample.devices.iter();
         devices
             .filter_map(|device| Some((labels.get(&device.device)?, of(device)?)))
             .flat_map(|(labels, value)| labels.iter().map(move |labels| (labels.clone(), value)))
             .collect()
     };
-    for about in &Quantity::ALL {
-        let kind = if about.is_counter { "counter" } else { "gauge" };
-        let values = of_each(&|device| device.value(about.quantity));
+    for info in &Quantity::ALL {
+        let kind = if info.is_counter { "counter" } else { "gauge" };
+        let values = per_device(&|device| device.value(info.quantity));
         // Boards are drawn for either.
-        if let Some((name, unit)) = about.quantity.renamed() {
-            let help = about
+        if let Some((name, unit)) = info.quantity.renamed() {
+            let help = info
                 .help
                 .rsplit_once(", ")
-                .map_or(about.help, |(what, _)| what);
+                .map_or(info.help, |(what, _)| what);
             let values = values
                 .iter()
                 .map(|(labels, value)| (labels.clone(), unit(*value)));
             lines.family(name, help, kind, values.collect());
         }
-        lines.family(about.name, about.help, kind, values);
+        lines.family(info.name, info.help, kind, values);
     }
     lines.family(
         "platform_device_up",
         "1 while the device answers, 0 once it is lost; absent while the driver hangs",
         "gauge",
-        of_each(&|device| match device.condition {
-            DeviceCondition::Answers => Some(1.0),
-            DeviceCondition::Lost | DeviceCondition::Silent => Some(0.0),
+        per_device(&|device| match device.condition {
+            DeviceCondition::Responsive => Some(1.0),
+            DeviceCondition::Lost | DeviceCondition::Unresponsive => Some(0.0),
             DeviceCondition::Unknown => None,
         }),
     );
-    let node = of_node(&told.node);
-    let seconds = told.off_platform.total();
+    let node = node_labels(&snapshot.node);
+    let seconds = snapshot.off_platform.total();
     lines.family(
         "platform_off_platform_gpu_seconds_total",
         "Time in which processes that are no run of the platform held devices, by the user who started them",
         "counter",
         seconds
             .map(|((user, command), seconds)| {
-                let who = [("user", user), ("command", command)];
-                let who = who.map(|(name, value)| (name.to_owned(), value.clone()));
-                (node.iter().cloned().chain(who).collect(), seconds)
+                let user_labels = [("user", user), ("command", command)];
+                let user_labels = user_labels.map(|(name, value)| (name.to_owned(), value.clone()));
+                (node.iter().cloned().chain(user_labels).collect(), seconds)
             })
             .collect(),
     );
-    let host = &told.sample.host;
+    let host = &snapshot.sample.host;
     let mib = |mib: u64| Some((mib << 20) as f64);
-    let of_host = [
+    let host_metrics = [
         (
             "platform_node_cpu_percent",
             "Use of all cores",
@@ -236,7 +238,7 @@ fn text(told: &Told) -> String {
             host.disk_free_mib.and_then(mib),
         ),
     ];
-    for (name, help, value) in of_host {
+    for (name, help, value) in host_metrics {
         let value = value.map(|value| (node.clone(), value));
         lines.family(name, help, "gauge", value.into_iter().collect());
     }
@@ -244,24 +246,24 @@ fn text(told: &Told) -> String {
         ("received", host.network_received_bytes),
         ("sent", host.network_sent_bytes),
     ];
-    for (way, bytes) in network {
-        let name = format!("platform_node_network_{way}_bytes_total");
-        let help = format!("Bytes {way} by all interfaces but the loopback");
+    for (direction, bytes) in network {
+        let name = format!("platform_node_network_{direction}_bytes_total");
+        let help = format!("Bytes {direction} by all interfaces but the loopback");
         lines.family(&name, &help, "counter", vec![(node.clone(), bytes as f64)]);
     }
     lines.0
 }
 
 /// As DCGM's exporter says which machine it is: with a small letter since 4.8.3.
-fn of_node(node: &str) -> Labels {
+fn node_labels(node: &str) -> Labels {
     let names = ["Hostname", "hostname"];
     names.map(|name| (name.to_owned(), node.to_owned())).into()
 }
 
 /// The labels of each device: one set for each run that holds it, or one without a run.
-fn labels(told: &Told) -> BTreeMap<String, Vec<Labels>> {
+fn labels(snapshot: &NodeSnapshot) -> BTreeMap<String, Vec<Labels>> {
     let own = |device: &Device| -> Labels {
-        let mut samples = told.sample.devices.iter();
+        let mut samples = snapshot.sample.devices.iter();
         let sample = samples.find(|sample| sample.device == device.id);
         // Of one that is cut into instances each tells what is the whole board's.
         let board = sample.and_then(|sample| sample.board.clone());
@@ -275,9 +277,9 @@ fn labels(told: &Told) -> BTreeMap<String, Vec<Labels>> {
             ("board", board),
         ];
         let own = own.map(|(name, value)| (name.to_owned(), value));
-        own.into_iter().chain(of_node(&told.node)).collect()
+        own.into_iter().chain(node_labels(&snapshot.node)).collect()
     };
-    let with = |device: &Device, holder: &Holder| {
+    let with = |device: &Device, holder: &RunLabels| {
         let mut labels = own(device);
         let run = [
             ("run", &holder.run),
@@ -295,10 +297,13 @@ fn labels(told: &Told) -> BTreeMap<String, Vec<Labels>> {
         }
         labels
     };
-    let devices = told.devices.iter();
+    let devices = snapshot.devices.iter();
     devices
         .map(|device| {
-            let holders = told.holders.get(&device.id).map_or(&[][..], Vec::as_slice);
+            let holders = snapshot
+                .holders
+                .get(&device.id)
+                .map_or(&[][..], Vec::as_slice);
             let mut labels: Vec<Labels> = holders.iter().map(|one| with(device, one)).collect();
             if labels.is_empty() {
                 labels.push(own(device));
@@ -310,20 +315,20 @@ fn labels(told: &Told) -> BTreeMap<String, Vec<Labels>> {
 
 /// A cost tag's key as a label: Prometheus takes letters, digits and underscores.
 fn tag_label(name: &str) -> String {
-    let plain = |letter: char| {
+    let sanitize = |letter: char| {
         if letter.is_ascii_alphanumeric() {
             letter
         } else {
             '_'
         }
     };
-    format!("tag_{}", name.chars().map(plain).collect::<String>())
+    format!("tag_{}", name.chars().map(sanitize).collect::<String>())
 }
 
 #[derive(Default)]
-struct Lines(String);
+struct ExpositionWriter(String);
 
-impl Lines {
+impl ExpositionWriter {
     /// All lines of one name; nothing where nothing was read.
     fn family(&mut self, name: &str, help: &str, kind: &str, values: Vec<(Labels, f64)>) {
         if values.is_empty() {
@@ -353,10 +358,10 @@ fn escaped(value: &str) -> String {
 mod tests {
     use super::super::DeviceSample;
     use super::*;
-    use agent_core::Wiring;
+    use agent_core::DeviceTopology;
 
-    fn told(holders: &[&str]) -> Told {
-        let holder = |run: &&str| Holder {
+    fn snapshot(holders: &[&str]) -> NodeSnapshot {
+        let holder = |run: &&str| RunLabels {
             run: (*run).to_owned(),
             tenant: "nlp".to_owned(),
             user: "ada".to_owned(),
@@ -365,7 +370,7 @@ mod tests {
                 ("cost.centre".to_owned(), "c".to_owned()),
             ]),
         };
-        Told {
+        NodeSnapshot {
             node: "rig".to_owned(),
             devices: vec![Device {
                 id: "GPU-1".to_owned(),
@@ -373,7 +378,7 @@ mod tests {
                 model: "T4-16G".to_owned(),
                 memory_mib: 15_360,
                 simulated: false,
-                wiring: Wiring::default(),
+                wiring: DeviceTopology::default(),
             }],
             sample: Sample {
                 devices: vec![DeviceSample {
@@ -385,24 +390,24 @@ mod tests {
                 ..Sample::default()
             },
             holders: BTreeMap::from([("GPU-1".to_owned(), holders.iter().map(holder).collect())]),
-            off_platform: OffPlatform::default(),
+            off_platform: OffPlatformUsage::default(),
         }
     }
 
-    fn lines(told: &Told, name: &str) -> Vec<String> {
-        let text = text(told);
+    fn lines(snapshot: &NodeSnapshot, name: &str) -> Vec<String> {
+        let text = render(snapshot);
         let lines = text.lines().filter(|line| line.starts_with(name));
         lines.map(str::to_owned).collect()
     }
 
     #[test]
-    fn a_device_is_told_once_for_each_run_on_it_and_once_while_it_is_free() {
+    fn exports_one_series_per_run_or_free_device() {
         let own = r#"DCGM_FI_DEV_GPU_UTIL{gpu="3",UUID="GPU-1",modelName="T4-16G",board="GPU-1",Hostname="rig",hostname="rig""#;
         assert_eq!(
-            lines(&told(&[]), "DCGM_FI_DEV_GPU_UTIL{"),
+            lines(&snapshot(&[]), "DCGM_FI_DEV_GPU_UTIL{"),
             [format!("{own}}} 97.5")]
         );
-        let shared = lines(&told(&["run-1", "run-2"]), "DCGM_FI_DEV_GPU_UTIL{");
+        let shared = lines(&snapshot(&["run-1", "run-2"]), "DCGM_FI_DEV_GPU_UTIL{");
         let with = |run: &str| {
             format!(
                 r#"{own},run="{run}",tenant="nlp",user="ada",tag_cost_centre="a \"b\"\\\n",tag_cost_centre_="c"}} 97.5"#
@@ -412,9 +417,9 @@ mod tests {
     }
 
     #[test]
-    fn boards_find_each_reading_by_the_names_and_units_of_old_and_new_exporters() {
-        let mut told = told(&[]);
-        told.sample.devices[0].values = [
+    fn exports_old_and_new_dcgm_names_and_units() {
+        let mut snapshot = snapshot(&[]);
+        snapshot.sample.devices[0].values = [
             (Quantity::Utilization, 97.5),
             (Quantity::MemoryUsed, 2.0),
             (Quantity::Energy, 1_500.0),
@@ -424,7 +429,7 @@ mod tests {
             (Quantity::UncorrectedErrors, 1.0),
         ]
         .into();
-        let text = text(&told);
+        let text = render(&snapshot);
         for (name, value) in [
             ("DCGM_FI_DEV_GPU_UTIL", "97.5"),
             ("DCGM_FI_DEV_GPU_UTIL_RATIO", "0.975"),
@@ -438,8 +443,8 @@ mod tests {
             ("DCGM_FI_PROF_PCIE_TX_BYTES_PER_SECOND", "4000"),
             ("DCGM_FI_DEV_ECC_DBE_VOL_TOTAL", "1"),
         ] {
-            let begins = format!("{name}{{");
-            let mut lines = text.lines().filter(|line| line.starts_with(&begins));
+            let prefix = format!("{name}{{");
+            let mut lines = text.lines().filter(|line| line.starts_with(&prefix));
             let line = lines.next().unwrap_or_else(|| panic!("no {name}"));
             assert!(line.ends_with(&format!("}} {value}")), "{line}");
             assert!(text.contains(&format!("# TYPE {name} ")), "{name}");
@@ -448,17 +453,16 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_read_is_not_there_and_a_device_of_which_nothing_is_known_is_neither_up_nor_down()
-     {
-        let mut told = told(&[]);
-        assert!(lines(&told, "DCGM_FI_DEV_POWER_USAGE").is_empty());
+    fn omits_missing_readings_and_unknown_device_status() {
+        let mut snapshot = snapshot(&[]);
+        assert!(lines(&snapshot, "DCGM_FI_DEV_POWER_USAGE").is_empty());
         for (condition, up) in [
-            (DeviceCondition::Answers, &["1"][..]),
+            (DeviceCondition::Responsive, &["1"][..]),
             (DeviceCondition::Lost, &["0"]),
             (DeviceCondition::Unknown, &[]),
         ] {
-            told.sample.devices[0].condition = condition;
-            let lines = lines(&told, "platform_device_up");
+            snapshot.sample.devices[0].condition = condition;
+            let lines = lines(&snapshot, "platform_device_up");
             let values: Vec<_> = lines
                 .iter()
                 .filter_map(|line| line.rsplit(' ').next())
@@ -468,20 +472,20 @@ mod tests {
     }
 
     #[test]
-    fn only_metrics_are_answered_and_only_to_those_who_read() {
-        let ask = |method: Method, path: &str| {
+    fn serves_only_get_metrics() {
+        let status_of = |method: Method, path: &str| {
             let request = Request::builder()
                 .method(method)
                 .uri(path)
                 .body(())
                 .unwrap();
-            answer(&request, String::new).status()
+            respond(&request, String::new).status()
         };
-        assert_eq!(ask(Method::GET, "/metrics"), StatusCode::OK);
+        assert_eq!(status_of(Method::GET, "/metrics"), StatusCode::OK);
         assert_eq!(
-            ask(Method::POST, "/metrics"),
+            status_of(Method::POST, "/metrics"),
             StatusCode::METHOD_NOT_ALLOWED
         );
-        assert_eq!(ask(Method::GET, "/"), StatusCode::NOT_FOUND);
+        assert_eq!(status_of(Method::GET, "/"), StatusCode::NOT_FOUND);
     }
 }

@@ -39,9 +39,9 @@ pub enum Quantity {
     /// Errors since the driver was loaded that ECC could not mend.
     UncorrectedErrors,
     /// The same over the device's life.
-    CorrectedErrorsEver,
+    LifetimeCorrectedErrors,
     /// The same over the device's life.
-    UncorrectedErrorsEver,
+    LifetimeUncorrectedErrors,
     /// Pages given up for errors that ECC mended.
     PagesRetiredCorrected,
     /// Pages given up for errors that it could not mend.
@@ -72,7 +72,7 @@ pub enum Quantity {
 
 /// What is known of a [`Quantity`].
 #[derive(Debug, Clone, Copy)]
-pub struct About {
+pub struct QuantityInfo {
     /// Which.
     pub quantity: Quantity,
     /// As DCGM's exporter called it before 4.9.0, and other releases may still.
@@ -85,8 +85,8 @@ pub struct About {
     pub(crate) field: Option<u32>,
 }
 
-const fn gauge(quantity: Quantity, name: &'static str, help: &'static str) -> About {
-    About {
+const fn gauge(quantity: Quantity, name: &'static str, help: &'static str) -> QuantityInfo {
+    QuantityInfo {
         quantity,
         name,
         help,
@@ -101,8 +101,8 @@ const fn field(
     help: &'static str,
     is_counter: bool,
     field: u32,
-) -> About {
-    About {
+) -> QuantityInfo {
+    QuantityInfo {
         quantity,
         name,
         help,
@@ -112,26 +112,26 @@ const fn field(
 }
 
 /// A reading in another unit.
-type Converted = fn(f64) -> f64;
+type UnitConversion = fn(f64) -> f64;
 
 impl Quantity {
     /// What the driver counts, and is told by the second.
     pub(crate) const TRAFFIC: [Self; 2] = [Self::NvlinkSent, Self::NvlinkReceived];
 
     /// Whether each instance that is cut from a board has its own, which the board's says nothing of.
-    pub(crate) fn is_of_each(self) -> bool {
+    pub(crate) fn is_per_instance(self) -> bool {
         matches!(self, Self::Utilization | Self::MemoryUtilization)
     }
 
     /// Its name in releases of DCGM's exporter from 4.9.0 on, and a reading in the unit that it has there. Absent: it was not
     /// renamed (<https://github.com/NVIDIA/dcgm-exporter/releases>).
-    pub(crate) fn renamed(self) -> Option<(&'static str, Converted)> {
+    pub(crate) fn renamed(self) -> Option<(&'static str, UnitConversion)> {
         let same = |value| value;
         let ratio = |percent| percent / 100.0;
         let bytes = |mib| mib * 1_048_576.0;
         let hertz = |megahertz| megahertz * 1_000_000.0;
         let joules = |millijoules| millijoules / 1_000.0;
-        let renamed: (_, Converted) = match self {
+        let renamed: (_, UnitConversion) = match self {
             Self::Utilization => ("DCGM_FI_DEV_GPU_UTIL_RATIO", ratio),
             Self::MemoryUtilization => ("DCGM_FI_DEV_MEMORY_UTIL_RATIO", ratio),
             Self::MemoryTotal => ("DCGM_FI_DEV_FB_CAPACITY_BYTES", bytes),
@@ -159,8 +159,8 @@ impl Quantity {
             Self::ThrottleReasons
             | Self::CorrectedErrors
             | Self::UncorrectedErrors
-            | Self::CorrectedErrorsEver
-            | Self::UncorrectedErrorsEver
+            | Self::LifetimeCorrectedErrors
+            | Self::LifetimeUncorrectedErrors
             | Self::RowsPending
             | Self::RecoveryAction => return None,
         };
@@ -168,7 +168,7 @@ impl Quantity {
     }
 
     /// Every quantity, in the order of the enumeration.
-    pub const ALL: [About; 31] = {
+    pub const ALL: [QuantityInfo; 31] = {
         use Quantity as Q;
         [
             gauge(
@@ -244,14 +244,14 @@ impl Quantity {
                 field::NVML_FI_DEV_ECC_DBE_VOL_TOTAL,
             ),
             field(
-                Q::CorrectedErrorsEver,
+                Q::LifetimeCorrectedErrors,
                 "DCGM_FI_DEV_ECC_SBE_AGG_TOTAL",
                 "Errors over the device's life that ECC mended",
                 true,
                 field::NVML_FI_DEV_ECC_SBE_AGG_TOTAL,
             ),
             field(
-                Q::UncorrectedErrorsEver,
+                Q::LifetimeUncorrectedErrors,
                 "DCGM_FI_DEV_ECC_DBE_AGG_TOTAL",
                 "Errors over the device's life that ECC could not mend",
                 true,
@@ -349,15 +349,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_quantity_stands_in_the_table_once_and_under_one_name() {
-        for (place, about) in Quantity::ALL.iter().enumerate() {
-            assert_eq!(about.quantity as usize, place, "{}", about.name);
-            let renamed = |one: &About| Some(one.quantity.renamed()?.0);
+    fn quantity_table_is_ordered_and_names_are_unique() {
+        for (position, info) in Quantity::ALL.iter().enumerate() {
+            assert_eq!(info.quantity as usize, position, "{}", info.name);
+            let renamed = |one: &QuantityInfo| Some(one.quantity.renamed()?.0);
             let names = Quantity::ALL.iter();
             let names = names
                 .flat_map(|one| [Some(one.name), renamed(one)])
                 .flatten();
-            for name in [Some(about.name), renamed(about)].into_iter().flatten() {
+            for name in [Some(info.name), renamed(info)].into_iter().flatten() {
                 let same = names.clone().filter(|other| *other == name);
                 assert_eq!(same.count(), 1, "{name}");
             }

@@ -2,7 +2,7 @@
 
 use super::host::HostSample;
 use super::quantities::Quantity;
-use crate::Unusable;
+use crate::UnusableGpu;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -11,11 +11,11 @@ use std::path::PathBuf;
 pub enum DeviceCondition {
     /// It answers.
     #[default]
-    Answers,
+    Responsive,
     /// The driver hangs: nothing is known of it.
     Unknown,
     /// The driver speaks of others, and this one does not answer.
-    Silent,
+    Unresponsive,
     /// It has fallen off the bus.
     Lost,
 }
@@ -36,7 +36,7 @@ pub struct DeviceSample {
     /// Critical errors (XID) that the driver told of since the agent began, and how often.
     pub errors: BTreeMap<u64, u64>,
     /// The driver does not tell how much of its memory each program there holds.
-    pub hides_memory: bool,
+    pub lacks_process_memory: bool,
     /// It is not joined to the NVSwitches that it hangs on, and programs do not start there.
     pub lacks_fabric: bool,
     /// It has the machine's memory, and none of its own.
@@ -68,7 +68,7 @@ pub struct ForeignProcess {
     /// Its user's name.
     pub operating_system_user: String,
     /// Whether the agent is the same user's.
-    pub is_of_own_user: bool,
+    pub is_agent_user: bool,
     /// Its command, short.
     pub command: String,
     /// On the device; absent: the driver does not tell.
@@ -87,18 +87,18 @@ pub struct Sample {
     /// Off-platform use.
     pub foreign: Vec<ForeignProcess>,
     /// Why programs cannot use the devices that there should be, and what to do.
-    pub driver_trouble: Option<String>,
+    pub driver_problem: Option<String>,
     /// Boards that are in the machine, and that the driver does not offer or that are to be cut and are not.
     pub missing_devices: usize,
     /// Why, as far as the driver says.
-    pub unusable: BTreeSet<Unusable>,
+    pub unusable: BTreeSet<UnusableGpu>,
     /// Where the container engine keeps what it has, if that disk is nearly full.
     pub full_folder: Option<PathBuf>,
 }
 
 /// A process that a device shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Observed {
+pub(crate) struct GpuProcess {
     pub(super) device: String,
     pub(super) process: u32,
     /// Absent: the driver does not tell.

@@ -8,14 +8,14 @@ const RESTART: &str = "restart the node; if it happens again, the device or its 
 
 /// A GPU of this machine that is of no use.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Unusable {
+pub struct UnusableGpu {
     /// Which, and what is wrong with it.
     pub what: String,
     /// What to do.
     pub remedy: String,
 }
 
-impl Unusable {
+impl UnusableGpu {
     fn new(what: String, remedy: impl Into<String>) -> Self {
         Self {
             what,
@@ -24,7 +24,7 @@ impl Unusable {
     }
 
     /// The board with this number, which answered so when it was opened.
-    pub(crate) fn of(number: u32, error: &NvmlError) -> Self {
+    pub(crate) fn from_error(number: u32, error: &NvmlError) -> Self {
         match error {
             NvmlError::GpuLost => {
                 Self::new(format!("GPU {number} has fallen off the bus"), RESTART)
@@ -58,7 +58,7 @@ impl Unusable {
     }
 
     /// One in MIG mode without an instance.
-    pub(crate) fn uncut(number: u32) -> Self {
+    pub(crate) fn mig_without_instances(number: u32) -> Self {
         Self::new(
             format!("GPU {number} is in MIG mode, and cut into no instance"),
             format!(

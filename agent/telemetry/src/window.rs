@@ -15,13 +15,13 @@ const AVERAGED: [Quantity; 3] = [
 
 /// The readings since the coordinator was last told.
 #[derive(Debug, Default)]
-pub struct Window {
+pub struct SampleWindow {
     last: Option<Sample>,
     /// Sum and number of the readings of each device.
     sums: BTreeMap<(String, Quantity), (f64, u32)>,
 }
 
-impl Window {
+impl SampleWindow {
     /// Takes one more.
     pub fn add(&mut self, sample: Sample) {
         for device in &sample.devices {
@@ -71,16 +71,16 @@ mod tests {
     }
 
     #[test]
-    fn use_is_the_mean_of_the_window_and_a_temperature_the_last_one() {
+    fn averages_utilization_and_keeps_last_temperature() {
         use Quantity::{Temperature, Utilization};
-        let mut window = Window::default();
+        let mut window = SampleWindow::default();
         assert_eq!(window.take(), None);
         for (used, degrees) in [(100.0, 50.0), (0.0, 60.0), (50.0, 55.0)] {
             window.add(sample(&[(Utilization, used), (Temperature, degrees)]));
         }
-        let told = window.take();
+        let aggregate = window.take();
         assert_eq!(
-            told,
+            aggregate,
             Some(sample(&[(Utilization, 50.0), (Temperature, 55.0)]))
         );
         assert_eq!(window.take(), None, "it begins anew");

@@ -1,16 +1,16 @@
 //! What a disk has cut or changed in the agent's folder, found by the agent that comes next.
 
-use super::support::{Coordinator, assignment};
-use super::{Node, last, stop_launcher};
+use super::support::{FakeCoordinator, assignment};
+use super::{Node, last_report, stop_launcher};
 use platform_proto::agent as wire;
 use std::fs;
 
 const WRITER: &str = "w-0123456789abcdef";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_watermark_costs_no_record_and_has_none_told_of_as_lost() {
-    const DAMAGES: [Option<&str>; 3] = [None, Some("\0\0"), Some("95")];
-    let coordinator = Coordinator::start().await;
+async fn corrupt_watermark_loses_no_records() {
+    const CORRUPTIONS: [Option<&str>; 3] = [None, Some("\0\0"), Some("95")];
+    let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
     let go = node.folder.path().join("go");
     let script = format!(
@@ -20,9 +20,9 @@ records 1 10 >$d/00000001.ndjson; records 11 20 >$d/00000002.ndjson
 until [ -e {} ]; do sleep 0.02; done; records 21 30 >>$d/00000002.ndjson; exit 7"#,
         go.display()
     );
-    let runs = 1..=DAMAGES.len() as u64;
-    let wishes = runs.clone().map(|run| assignment(run, &script));
-    coordinator.wish(wishes.collect()).await;
+    let runs = 1..=CORRUPTIONS.len() as u64;
+    let assignments = runs.clone().map(|run| assignment(run, &script));
+    coordinator.assign(assignments.collect()).await;
     let journal = |run| (format!("run-{run}"), WRITER.to_owned());
     let folder = |node: &Node, run| node.attempt(run).join(format!("spool/run-{run}/{WRITER}"));
     for run in runs.clone() {
@@ -34,7 +34,7 @@ until [ -e {} ]; do sleep 0.02; done; records 21 30 >>$d/00000002.ndjson; exit 7
         }
     }
     node.stop().await;
-    for (run, damage) in runs.clone().zip(DAMAGES) {
+    for (run, damage) in runs.clone().zip(CORRUPTIONS) {
         let watermark = folder(&node, run).join("watermark");
         match damage {
             Some(damage) => fs::write(watermark, damage).unwrap(),
@@ -42,14 +42,14 @@ until [ -e {} ]; do sleep 0.02; done; records 21 30 >>$d/00000002.ndjson; exit 7
         }
     }
     fs::write(&go, "").unwrap();
-    node.again(&coordinator);
+    node.start_agent(&coordinator);
     for run in runs {
         coordinator
-            .until("its records", |seen| {
+            .wait_until("its records", |seen| {
                 seen.ended(run) && seen.drained.contains(&run)
             })
             .await;
-        assert_eq!(last(&coordinator, run).exit_code, 7);
+        assert_eq!(last_report(&coordinator, run).exit_code, 7);
         let kinds = coordinator.with(|seen| {
             let records = seen.journals[&journal(run)].iter();
             records
@@ -63,27 +63,31 @@ until [ -e {} ]; do sleep 0.02; done; records 21 30 >>$d/00000002.ndjson; exit 7
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_cannot_read_what_runs_here_says_what_to_do_and_that_works() {
-    let coordinator = Coordinator::start().await;
+async fn corrupt_assignment_blocks_startup_until_moved_away() {
+    let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
     let go = node.folder.path().join("go");
     let script = format!("until [ -e {} ]; do sleep 0.02; done; exit 7", go.display());
-    coordinator.wish(vec![assignment(1, &script)]).await;
-    coordinator.until("running", |seen| seen.running(1)).await;
+    coordinator.assign(vec![assignment(1, &script)]).await;
+    coordinator
+        .wait_until("running", |seen| seen.running(1))
+        .await;
     node.stop().await;
     let record = node.attempt(1).join("assignment.json");
-    let whole = fs::read(&record).unwrap();
-    fs::write(&record, &whole[..whole.len() / 2]).unwrap();
+    let contents = fs::read(&record).unwrap();
+    fs::write(&record, &contents[..contents.len() / 2]).unwrap();
 
-    node.again(&coordinator);
-    let refused = node.running.take().unwrap().await.unwrap().unwrap_err();
-    let refused = refused.to_string();
-    assert!(refused.contains("assignment.json is damaged"), "{refused}");
+    node.start_agent(&coordinator);
+    let error = node.running.take().unwrap().await.unwrap().unwrap_err();
+    let error = error.to_string();
+    assert!(error.contains("assignment.json is damaged"), "{error}");
     stop_launcher(node.folder.path());
     fs::rename(node.attempt(1), node.folder.path().join("moved")).unwrap();
     fs::write(&go, "").unwrap();
-    node.again(&coordinator);
-    coordinator.until("its end", |seen| seen.ended(1)).await;
-    let report = last(&coordinator, 1);
+    node.start_agent(&coordinator);
+    coordinator
+        .wait_until("its end", |seen| seen.ended(1))
+        .await;
+    let report = last_report(&coordinator, 1);
     assert_eq!((report.end(), report.exit_code), (wire::EndKind::Exited, 7));
 }

@@ -3,9 +3,9 @@
 
 use super::crashes::start;
 use super::full_disk::fill;
-use super::last;
-use super::support::{Coordinator, assignment};
-use platform_e2e::{Answer, Load, ReadOnly, small_disk};
+use super::last_report;
+use super::support::{FakeCoordinator, assignment};
+use platform_e2e::{Load, ReadOnly, WriteOutcome, small_disk};
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
@@ -16,53 +16,58 @@ const WRITER: &str = "w-0123456789abcdef";
 
 /// What happens to the folder meanwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
+enum DiskFault {
     Full,
     ReadOnly,
-    Cut,
-    Changed,
+    Truncated,
+    Corrupted,
 }
 
 #[test]
-fn a_disk_that_fails_under_load_loses_no_record_of_a_run_without_a_word() {
+fn disk_faults_under_load_never_lose_records_silently() {
     if let Some(disk) = small_disk(64) {
-        for fault in [Fault::Full, Fault::ReadOnly, Fault::Cut, Fault::Changed] {
+        for fault in [
+            DiskFault::Full,
+            DiskFault::ReadOnly,
+            DiskFault::Truncated,
+            DiskFault::Corrupted,
+        ] {
             for restarts in [false, true] {
-                fail(&disk, fault, restarts);
+                run_with_fault(&disk, fault, restarts);
             }
         }
     }
 }
 
 /// Writes a record as a program of the run does.
-fn record(journal: &Path, number: u64) -> Answer {
+fn record(journal: &Path, number: u64) -> WriteOutcome {
     let line = format!("{{\"s\":{number},\"k\":\"progress\",\"done\":{number},\"total\":0}}\n");
     let Ok(mut file) = File::options().create(true).append(true).open(journal) else {
-        return Answer::Refused;
+        return WriteOutcome::Rejected;
     };
     let before = file.metadata().unwrap().len();
     if file.write_all(line.as_bytes()).is_ok() {
-        return Answer::Kept(number);
+        return WriteOutcome::Acknowledged(number);
     }
     // A part of it may have found room.
     file.set_len(before).unwrap();
-    Answer::Refused
+    WriteOutcome::Rejected
 }
 
 #[tokio::main(worker_threads = 2)]
-async fn fail(disk: &Path, fault: Fault, restarts: bool) {
-    let coordinator = Coordinator::start().await;
-    let (folder, elsewhere) = (disk.join("agent"), tempfile::tempdir_in("/tmp").unwrap());
+async fn run_with_fault(disk: &Path, fault: DiskFault, restarts: bool) {
+    let coordinator = FakeCoordinator::start().await;
+    let (folder, scratch) = (disk.join("agent"), tempfile::tempdir_in("/tmp").unwrap());
     fs::create_dir(&folder).unwrap();
-    let go = elsewhere.path().join("go");
+    let go = scratch.path().join("go");
     let script = format!(
         "mkdir -p $PLATFORM_SPOOL/$PLATFORM_RUN_ID/{WRITER}; until [ -e {} ]; do sleep 0.02; done; exit 7",
         go.display()
     );
     let mut agent = Some(start(&coordinator, &folder, "", &[]));
     let runs = 1..=RUNS as u64;
-    let wishes = runs.clone().map(|run| assignment(run, &script));
-    coordinator.wish(wishes.collect()).await;
+    let assignments = runs.clone().map(|run| assignment(run, &script));
+    coordinator.assign(assignments.collect()).await;
     let journal = |run: u64| -> PathBuf {
         folder.join(format!(
             "attempts/run-{run}-1-0/spool/run-{run}/{WRITER}/00000001.ndjson"
@@ -76,43 +81,43 @@ async fn fail(disk: &Path, fault: Fault, restarts: bool) {
     let write = async |run, number| record(&journal(run as u64 + 1), number);
     let load = Load::during(RUNS, write, async |load| {
         match fault {
-            Fault::Full => {
+            DiskFault::Full => {
                 fill(&disk.join("filler"));
-                load.is_refused().await;
+                load.wait_for_rejections().await;
                 fs::remove_file(disk.join("filler")).unwrap();
             }
-            Fault::ReadOnly => {
+            DiskFault::ReadOnly => {
                 let _locked = ReadOnly::new(&folder);
-                load.is_refused().await;
+                load.wait_for_rejections().await;
             }
-            Fault::Cut | Fault::Changed => {
+            DiskFault::Truncated | DiskFault::Corrupted => {
                 for run in runs.clone() {
                     damage(&journal(run), fault);
                 }
             }
         }
-        load.is_kept().await;
+        load.wait_for_acks().await;
         if restarts {
             // The next one has only what lies in the folder.
             agent.take().unwrap().kill();
             agent = Some(start(&coordinator, &folder, "", &[]));
-            load.is_kept().await;
+            load.wait_for_acks().await;
         }
     })
     .await;
     fs::write(&go, "").unwrap();
-    for (run, kept) in runs.zip(load.kept()) {
+    for (run, written) in runs.zip(load.acknowledged()) {
         coordinator
-            .until("its records", |seen| {
+            .wait_until("its records", |seen| {
                 seen.ended(run) && seen.drained.contains(&run)
             })
             .await;
-        assert_eq!(last(&coordinator, run).exit_code, 7, "{fault:?}");
+        assert_eq!(last_report(&coordinator, run).exit_code, 7, "{fault:?}");
         let key = (format!("run-{run}"), WRITER.to_owned());
         let records = coordinator.with(|seen| seen.journals[&key].clone());
         assert!(
-            records.len() as u64 >= kept,
-            "{fault:?}: {} of {kept}",
+            records.len() as u64 >= written,
+            "{fault:?}: {} of {written}",
             records.len()
         );
         let lost = (1..).zip(&records).filter(|(number, record)| {
@@ -121,19 +126,19 @@ async fn fail(disk: &Path, fault: Fault, restarts: bool) {
             is_lost
         });
         let lost = lost.count();
-        let is_damaged = matches!(fault, Fault::Cut | Fault::Changed);
-        assert!(lost == 0 || is_damaged, "{fault:?}: {lost} of {kept}");
+        let is_damaged = matches!(fault, DiskFault::Truncated | DiskFault::Corrupted);
+        assert!(lost == 0 || is_damaged, "{fault:?}: {lost} of {written}");
     }
     drop(agent);
     fs::remove_dir_all(folder).unwrap();
 }
 
 /// Damages the middle of a file that is in use.
-fn damage(path: &Path, fault: Fault) {
+fn damage(path: &Path, fault: DiskFault) {
     let file = File::options().write(true).open(path).unwrap();
     let middle = file.metadata().unwrap().len() / 2;
     match fault {
-        Fault::Cut => file.set_len(middle).unwrap(),
+        DiskFault::Truncated => file.set_len(middle).unwrap(),
         _ => file.write_all_at(&[7; 100], middle).unwrap(),
     }
 }

@@ -15,7 +15,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
-use support::{Coordinator, assignment, hash};
+use support::{FakeCoordinator, assignment, hash};
 use tokio_util::sync::CancellationToken;
 
 struct Node {
@@ -26,22 +26,22 @@ struct Node {
 }
 
 impl Node {
-    fn start(coordinator: &Coordinator) -> Self {
+    fn start(coordinator: &FakeCoordinator) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), coordinator)
     }
 
-    fn start_in(folder: tempfile::TempDir, coordinator: &Coordinator) -> Self {
+    fn start_in(folder: tempfile::TempDir, coordinator: &FakeCoordinator) -> Self {
         let mut node = Self {
             folder,
             shutdown: CancellationToken::new(),
             running: None,
             containers_only: false,
         };
-        node.again(coordinator);
+        node.start_agent(coordinator);
         node
     }
 
-    fn again(&mut self, coordinator: &Coordinator) {
+    fn start_agent(&mut self, coordinator: &FakeCoordinator) {
         let mut config =
             AgentConfig::new(&coordinator.url, "secret", "node-a", self.folder.path()).unwrap();
         config.launcher = PathBuf::from(env!("CARGO_BIN_EXE_agent-harness"));
@@ -98,12 +98,12 @@ fn stop_launcher(folder: &Path) {
 }
 
 /// An agent as a process; it and its launcher end with the test, also when that fails.
-struct Killed {
+struct AgentProcess {
     process: Child,
     folder: PathBuf,
 }
 
-impl Killed {
+impl AgentProcess {
     /// Ends the agent alone.
     fn kill(mut self) {
         self.process.kill().unwrap();
@@ -117,7 +117,7 @@ impl Killed {
     }
 }
 
-impl Drop for Killed {
+impl Drop for AgentProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -127,7 +127,7 @@ impl Drop for Killed {
     }
 }
 
-fn packed(files: &[(&str, &[u8])]) -> Vec<u8> {
+fn build_package(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
     for (path, content) in files {
         let mut header = tar::Header::new_gnu();
@@ -138,22 +138,24 @@ fn packed(files: &[(&str, &[u8])]) -> Vec<u8> {
     zstd::encode_all(archive.into_inner().unwrap().as_slice(), 1).unwrap()
 }
 
-fn last(coordinator: &Coordinator, run: u64) -> wire::MemberReport {
+fn last_report(coordinator: &FakeCoordinator, run: u64) -> wire::MemberReport {
     coordinator.with(|seen| seen.last(run).cloned().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_goes_from_wish_to_end_and_its_log_and_folder_are_looked_after() {
-    let coordinator = Coordinator::start().await;
+async fn run_exits_uploads_log_and_is_cleaned_up() {
+    let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
     let script = "echo hello from $PLATFORM_RUN_ID rank ${RANK-of nobody} in $PWD; env | grep -c PLATFORM_TOKEN; exit 3";
-    coordinator.wish(vec![assignment(17, script)]).await;
-    coordinator.until("the end", |seen| seen.ended(17)).await;
-    let report = last(&coordinator, 17);
+    coordinator.assign(vec![assignment(17, script)]).await;
+    coordinator
+        .wait_until("the end", |seen| seen.ended(17))
+        .await;
+    let report = last_report(&coordinator, 17);
     assert_eq!(report.end(), wire::EndKind::Exited);
     assert_eq!(report.exit_code, 3);
     coordinator
-        .until("drained", |seen| seen.drained == [17])
+        .wait_until("drained", |seen| seen.drained == [17])
         .await;
     let (path, sha256) = coordinator.with(|seen| {
         let record = &seen.journals[&("run-17".to_owned(), "agent-1-0".to_owned())][0];
@@ -171,8 +173,10 @@ async fn a_run_goes_from_wish_to_end_and_its_log_and_folder_are_looked_after() {
     assert!(log.ends_with("\n0\n"), "{log}");
     coordinator.retire(17).await;
     // A second run passes through after it: by then the first is forgotten.
-    coordinator.wish(vec![assignment(18, "true")]).await;
-    coordinator.until("the second", |seen| seen.ended(18)).await;
+    coordinator.assign(vec![assignment(18, "true")]).await;
+    coordinator
+        .wait_until("the second", |seen| seen.ended(18))
+        .await;
     let folder = node.attempt(17);
     while folder.exists() {
         tokio::task::yield_now().await;
@@ -180,36 +184,40 @@ async fn a_run_goes_from_wish_to_end_and_its_log_and_folder_are_looked_after() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_is_polite_first_and_told_with_its_reason() {
-    let coordinator = Coordinator::start().await;
+async fn stop_sends_sigterm_and_reports_reason() {
+    let coordinator = FakeCoordinator::start().await;
     let _node = Node::start(&coordinator);
     let script = "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.05; done";
-    coordinator.wish(vec![assignment(1, script)]).await;
-    coordinator.until("running", |seen| seen.running(1)).await;
+    coordinator.assign(vec![assignment(1, script)]).await;
+    coordinator
+        .wait_until("running", |seen| seen.running(1))
+        .await;
     coordinator.read_log(1, 1, true).await;
     coordinator
-        .until("the trap is set", |seen| {
+        .wait_until("the trap is set", |seen| {
             seen.logs
                 .get(&1)
                 .is_some_and(|log| log.0.starts_with(b"ready"))
         })
         .await;
     coordinator.stop(1, "cancelled by ada").await;
-    coordinator.until("the end", |seen| seen.ended(1)).await;
-    assert_eq!(last(&coordinator, 1).end(), wire::EndKind::Stopped);
-    assert_eq!(last(&coordinator, 1).message, "cancelled by ada");
     coordinator
-        .until("the log's end", |seen| seen.logs[&1].1)
+        .wait_until("the end", |seen| seen.ended(1))
+        .await;
+    assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::Stopped);
+    assert_eq!(last_report(&coordinator, 1).message, "cancelled by ada");
+    coordinator
+        .wait_until("the log's end", |seen| seen.logs[&1].1)
         .await;
     // The shell may add a line about the sleep that died with it.
     coordinator.with(|seen| assert!(seen.logs[&1].0.ends_with(b"bye\n")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_shell_script_runs_may_save_its_work_before_the_run_ends() {
-    let coordinator = Coordinator::start().await;
+async fn child_of_shell_script_can_save_before_stop() {
+    let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
-    let said = |word: &str| node.folder.path().join(word);
+    let marker = |word: &str| node.folder.path().join(word);
     // As the processes do that load data for PyTorch, which takes their end for a failure.
     let save = "import os, signal, subprocess, sys, time\n\
         say = lambda word: open(os.environ['SAYS'] + word, 'w').close()\n\
@@ -222,37 +230,41 @@ async fn what_a_shell_script_runs_may_save_its_work_before_the_run_ends() {
         ("train.py", save.as_bytes()),
         ("train.sh", b"python3 train.py\ntouch ${SAYS}never\n"),
     ];
-    let mut wish = assignment(1, "");
-    let workload = wish.workload.as_mut().unwrap();
-    workload.source_sha256 = coordinator.store(packed(&files));
+    let mut desired = assignment(1, "");
+    let workload = desired.workload.as_mut().unwrap();
+    workload.source_sha256 = coordinator.store(build_package(&files));
     workload.command = vec!["bash".into(), "train.sh".into()];
-    let says = said("").display().to_string();
-    workload.environment.insert("SAYS".into(), says);
-    coordinator.wish(vec![wish]).await;
-    while !said("ready").exists() {
+    let marker_prefix = marker("").display().to_string();
+    workload.environment.insert("SAYS".into(), marker_prefix);
+    coordinator.assign(vec![desired]).await;
+    while !marker("ready").exists() {
         tokio::task::yield_now().await;
     }
     coordinator.stop(1, "cancelled by ada").await;
-    coordinator.until("the end", |seen| seen.ended(1)).await;
-    assert_eq!(last(&coordinator, 1).end(), wire::EndKind::Stopped);
-    assert!(said("saved").exists() && !said("never").exists());
+    coordinator
+        .wait_until("the end", |seen| seen.ended(1))
+        .await;
+    assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::Stopped);
+    assert!(marker("saved").exists() && !marker("never").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_time_limit_ends_a_run_that_ignores_it_by_force() {
-    let coordinator = Coordinator::start().await;
+async fn time_limit_kills_run_that_ignores_sigterm() {
+    let coordinator = FakeCoordinator::start().await;
     let _node = Node::start(&coordinator);
-    let mut wish = assignment(1, "trap '' TERM; while :; do sleep 0.05; done");
-    wish.grace_ms = 300;
-    wish.workload.as_mut().unwrap().time_limit_ms = 300;
-    coordinator.wish(vec![wish]).await;
-    coordinator.until("the end", |seen| seen.ended(1)).await;
-    assert_eq!(last(&coordinator, 1).end(), wire::EndKind::TimeLimit);
+    let mut desired = assignment(1, "trap '' TERM; while :; do sleep 0.05; done");
+    desired.grace_ms = 300;
+    desired.workload.as_mut().unwrap().time_limit_ms = 300;
+    coordinator.assign(vec![desired]).await;
+    coordinator
+        .wait_until("the end", |seen| seen.ended(1))
+        .await;
+    assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::TimeLimit);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn launch_failures_name_the_user_or_the_node() {
-    let coordinator = Coordinator::start().await;
+async fn launch_failures_are_attributed_to_user_or_node() {
+    let coordinator = FakeCoordinator::start().await;
     let _node = Node::start(&coordinator);
     let mut missing = assignment(1, "");
     missing.workload.as_mut().unwrap().command = vec!["no-such-command".into()];
@@ -262,20 +274,23 @@ async fn launch_failures_name_the_user_or_the_node() {
     gone.workload.as_mut().unwrap().source_sha256 = hash(b"never stored");
     let mut binary = assignment(4, "true");
     let workload = binary.workload.as_mut().unwrap();
-    workload.source_sha256 = coordinator.store(packed(&[("requirements.txt", b"\x7fELF\0\0")]));
+    workload.source_sha256 =
+        coordinator.store(build_package(&[("requirements.txt", b"\x7fELF\0\0")]));
     workload.requirements_path = "requirements.txt".into();
-    coordinator.wish(vec![missing, image, gone, binary]).await;
-    for (run, node_fault, words) in [
+    coordinator.assign(vec![missing, image, gone, binary]).await;
+    for (run, node_fault, expected) in [
         (1, false, "command not found: \"no-such-command\""),
         (2, true, "no container engine"),
         (3, false, "not in the store"),
         (4, false, "is a binary file"),
     ] {
-        coordinator.until("an end", |seen| seen.ended(run)).await;
-        let report = last(&coordinator, run);
+        coordinator
+            .wait_until("an end", |seen| seen.ended(run))
+            .await;
+        let report = last_report(&coordinator, run);
         assert_eq!(report.end(), wire::EndKind::LaunchFailed);
         assert_eq!(report.node_fault, node_fault, "{report:?}");
-        assert!(report.message.contains(words), "{report:?}");
+        assert!(report.message.contains(expected), "{report:?}");
         // It asks to be left alone before it says why.
         let faults = coordinator.with(|seen| seen.faults.clone());
         assert!(!node_fault || faults.contains(&"launches".to_owned()));
@@ -283,28 +298,30 @@ async fn launch_failures_name_the_user_or_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_runs_with_equal_requirements_share_one_environment_built_once() {
-    let coordinator = Coordinator::start().await;
+async fn identical_requirements_share_one_environment() {
+    let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
     // Offline: a package of ours, from the folder itself.
-    let source = coordinator.store(packed(&[
+    let source = coordinator.store(build_package(&[
         ("requirements.txt", b"# nothing but a comment\n"),
         (
             "main.py",
             b"import sys; print(sys.prefix); import engineersofai_platform\n",
         ),
     ]));
-    let wish = |run| {
-        let mut wish = assignment(run, "python main.py");
-        let workload = wish.workload.as_mut().unwrap();
+    let desired = |run| {
+        let mut desired = assignment(run, "python main.py");
+        let workload = desired.workload.as_mut().unwrap();
         workload.source_sha256.clone_from(&source);
         workload.requirements_path = "requirements.txt".into();
-        wish
+        desired
     };
-    coordinator.wish(vec![wish(1), wish(2)]).await;
+    coordinator.assign(vec![desired(1), desired(2)]).await;
     for run in [1, 2] {
-        coordinator.until("the end", |seen| seen.ended(run)).await;
-        let report = last(&coordinator, run);
+        coordinator
+            .wait_until("the end", |seen| seen.ended(run))
+            .await;
+        let report = last_report(&coordinator, run);
         assert_eq!(
             (report.end(), report.exit_code),
             (wire::EndKind::Exited, 0),
@@ -328,38 +345,42 @@ async fn two_runs_with_equal_requirements_share_one_environment_built_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_install_is_the_users_fault_and_shows_what_the_installer_said() {
-    let coordinator = Coordinator::start().await;
+async fn failed_install_is_user_error_with_installer_output() {
+    let coordinator = FakeCoordinator::start().await;
     let _node = Node::start(&coordinator);
-    let mut wish = assignment(1, "true");
-    let workload = wish.workload.as_mut().unwrap();
-    workload.source_sha256 =
-        coordinator.store(packed(&[("requirements.txt", b"./no-such-folder-here\n")]));
+    let mut desired = assignment(1, "true");
+    let workload = desired.workload.as_mut().unwrap();
+    workload.source_sha256 = coordinator.store(build_package(&[(
+        "requirements.txt",
+        b"./no-such-folder-here\n",
+    )]));
     workload.requirements_path = "requirements.txt".into();
-    coordinator.wish(vec![wish]).await;
-    coordinator.until("the end", |seen| seen.ended(1)).await;
-    let report = last(&coordinator, 1);
+    coordinator.assign(vec![desired]).await;
+    coordinator
+        .wait_until("the end", |seen| seen.ended(1))
+        .await;
+    let report = last_report(&coordinator, 1);
     assert_eq!(report.end(), wire::EndKind::LaunchFailed);
     assert!(!report.node_fault);
     assert!(report.message.contains("no-such-folder-here"), "{report:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_was_stopped_finds_its_runs_again_and_reports_what_ended_meanwhile() {
-    let coordinator = Coordinator::start().await;
+async fn restarted_agent_adopts_runs_and_reports_missed_exits() {
+    let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
     let gate = node.folder.path().join("gate");
     let made = Command::new("mkfifo").arg(&gate).status().unwrap();
     assert!(made.success());
     let script = format!("read line < {}; exit 5", gate.display());
     coordinator
-        .wish(vec![
+        .assign(vec![
             assignment(1, &script),
             assignment(2, "while :; do sleep 0.1; done"),
         ])
         .await;
     coordinator
-        .until("both run", |seen| seen.running(1) && seen.running(2))
+        .wait_until("both run", |seen| seen.running(1) && seen.running(2))
         .await;
     node.stop().await;
     let last_fault = coordinator.with(|seen| seen.faults.last().cloned());
@@ -373,38 +394,40 @@ async fn an_agent_that_was_stopped_finds_its_runs_again_and_reports_what_ended_m
     while !exit.exists() {
         tokio::task::yield_now().await;
     }
-    node.again(&coordinator);
+    node.start_agent(&coordinator);
     coordinator
-        .until("the end that nobody watched", |seen| seen.ended(1))
+        .wait_until("the end that nobody watched", |seen| seen.ended(1))
         .await;
-    assert_eq!(last(&coordinator, 1).exit_code, 5);
+    assert_eq!(last_report(&coordinator, 1).exit_code, 5);
     coordinator
-        .until("the second hello", |seen| seen.hellos.len() == 2)
+        .wait_until("the second hello", |seen| seen.hellos.len() == 2)
         .await;
     assert!(coordinator.with(|seen| seen.running(2)));
     coordinator.stop(2, "enough").await;
     coordinator
-        .until("the adopted one ends", |seen| seen.ended(2))
+        .wait_until("the adopted one ends", |seen| seen.ended(2))
         .await;
-    assert_eq!(last(&coordinator, 2).end(), wire::EndKind::Stopped);
+    assert_eq!(last_report(&coordinator, 2).end(), wire::EndKind::Stopped);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_takes_containers_alone_from_now_on_lets_its_processes_end_in_peace() {
-    let coordinator = Coordinator::start().await;
+async fn switching_to_containers_only_lets_processes_finish() {
+    let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
     let gate = node.folder.path().join("gate");
     let made = Command::new("mkfifo").arg(&gate).status().unwrap();
     assert!(made.success());
     let script = format!("read line < {}; exit 5", gate.display());
-    coordinator.wish(vec![assignment(1, &script)]).await;
-    coordinator.until("running", |seen| seen.running(1)).await;
+    coordinator.assign(vec![assignment(1, &script)]).await;
+    coordinator
+        .wait_until("running", |seen| seen.running(1))
+        .await;
     node.stop().await;
     node.containers_only = true;
-    node.again(&coordinator);
+    node.start_agent(&coordinator);
     // There is no engine here either, and it says so.
     coordinator
-        .until("that it can run nothing", |seen| {
+        .wait_until("that it can run nothing", |seen| {
             seen.faults.contains(&"container-engine".to_owned())
         })
         .await;
@@ -414,15 +437,17 @@ async fn an_agent_that_takes_containers_alone_from_now_on_lets_its_processes_end
         assert!(seen.running(1));
     });
     fs::write(&gate, "go\n").unwrap();
-    coordinator.until("the end", |seen| seen.ended(1)).await;
-    assert_eq!(last(&coordinator, 1).exit_code, 5);
+    coordinator
+        .wait_until("the end", |seen| seen.ended(1))
+        .await;
+    assert_eq!(last_report(&coordinator, 1).exit_code, 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_kill_nine_of_the_agent_nothing_starts_twice_and_nothing_is_lost() {
-    let coordinator = Coordinator::start().await;
+async fn runs_start_exactly_once_despite_agent_sigkill() {
+    let coordinator = FakeCoordinator::start().await;
     let folder = tempfile::tempdir().unwrap();
-    let spawn = || Killed {
+    let spawn = || AgentProcess {
         process: Command::new(env!("CARGO_BIN_EXE_agent-harness"))
             .args(["agent", &coordinator.url])
             .arg(folder.path())
@@ -435,15 +460,15 @@ async fn after_kill_nine_of_the_agent_nothing_starts_twice_and_nothing_is_lost()
     let script = format!("echo $PLATFORM_RUN_ID >> {}; sleep 0.3", starts.display());
     let mut agent = spawn();
     coordinator
-        .until("hello", |seen| seen.hellos.len() == 1)
+        .wait_until("hello", |seen| seen.hellos.len() == 1)
         .await;
     coordinator
-        .wish((1..=count).map(|run| assignment(run, &script)).collect())
+        .assign((1..=count).map(|run| assignment(run, &script)).collect())
         .await;
     for kills in 1..=4_u64 {
         // At whatever moment so many have been heard of.
         coordinator
-            .until("some progress", |seen| {
+            .wait_until("some progress", |seen| {
                 seen.reports.len() as u64 >= kills * 4
             })
             .await;
@@ -453,8 +478,10 @@ async fn after_kill_nine_of_the_agent_nothing_starts_twice_and_nothing_is_lost()
         std::mem::replace(&mut agent, next).forget();
     }
     for run in 1..=count {
-        coordinator.until("every end", |seen| seen.ended(run)).await;
-        let report = last(&coordinator, run);
+        coordinator
+            .wait_until("every end", |seen| seen.ended(run))
+            .await;
+        let report = last_report(&coordinator, run);
         assert_eq!(
             (report.end(), report.exit_code),
             (wire::EndKind::Exited, 0),
@@ -473,35 +500,39 @@ async fn after_kill_nine_of_the_agent_nothing_starts_twice_and_nothing_is_lost()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_the_launcher_is_killed_its_runs_are_lost_once_and_new_ones_start() {
-    let coordinator = Coordinator::start().await;
+async fn launcher_crash_loses_its_runs_and_new_runs_start() {
+    let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
     coordinator
-        .wish(vec![assignment(1, "sleep 1000 & wait")])
+        .assign(vec![assignment(1, "sleep 1000 & wait")])
         .await;
-    coordinator.until("running", |seen| seen.running(1)).await;
+    coordinator
+        .wait_until("running", |seen| seen.running(1))
+        .await;
     stop_launcher(node.folder.path());
-    coordinator.until("lost", |seen| seen.ended(1)).await;
-    assert_eq!(last(&coordinator, 1).end(), wire::EndKind::Lost);
-    coordinator.wish(vec![assignment(2, "true")]).await;
-    coordinator.until("a new one", |seen| seen.ended(2)).await;
-    assert_eq!(last(&coordinator, 2).end(), wire::EndKind::Exited);
+    coordinator.wait_until("lost", |seen| seen.ended(1)).await;
+    assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::Lost);
+    coordinator.assign(vec![assignment(2, "true")]).await;
+    coordinator
+        .wait_until("a new one", |seen| seen.ended(2))
+        .await;
+    assert_eq!(last_report(&coordinator, 2).end(), wire::EndKind::Exited);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn journals_wait_for_the_store_on_disk_and_arrive_whole_and_once() {
-    arrives_once_taken(tonic::Code::Unavailable).await;
+async fn journals_upload_exactly_once_after_store_outage() {
+    assert_uploads_after_rejection(tonic::Code::Unavailable).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn journals_of_an_attempt_that_the_coordinator_does_not_know_are_kept() {
-    arrives_once_taken(tonic::Code::FailedPrecondition).await;
+async fn retains_journals_of_attempt_unknown_to_coordinator() {
+    assert_uploads_after_rejection(tonic::Code::FailedPrecondition).await;
 }
 
-async fn arrives_once_taken(refusal: tonic::Code) {
-    let coordinator = Coordinator::start().await;
+async fn assert_uploads_after_rejection(code: tonic::Code) {
+    let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
-    coordinator.with(|seen| seen.refuses_journals = Some(refusal));
+    coordinator.with(|seen| seen.journal_error = Some(code));
     let file = b"weights";
     let name = hash(file);
     let script = format!(
@@ -511,8 +542,10 @@ for i in $(seq 1 200); do echo "{{\"s\":$i,\"k\":\"progress\",\"done\":$i,\"tota
 echo '{{"s":201,"k":"model","name":"m","files":[{{"path":"w","sha256":"{name}","size_bytes":7}}]}}' >> $d/w-0123456789abcdef/00000001.ndjson
 printf '{{"s":202' >> $d/w-0123456789abcdef/00000001.ndjson"#
     );
-    coordinator.wish(vec![assignment(1, &script)]).await;
-    coordinator.until("the end", |seen| seen.ended(1)).await;
+    coordinator.assign(vec![assignment(1, &script)]).await;
+    coordinator
+        .wait_until("the end", |seen| seen.ended(1))
+        .await;
     coordinator.retire(1).await;
     let retired = node.attempt(1).join("retired");
     while !retired.exists() {
@@ -521,19 +554,19 @@ printf '{{"s":202' >> $d/w-0123456789abcdef/00000001.ndjson"#
     // Also across a restart of the agent.
     node.stop().await;
     let hellos = coordinator.with(|seen| seen.hellos.len());
-    node.again(&coordinator);
+    node.start_agent(&coordinator);
     coordinator
-        .until("hello", |seen| seen.hellos.len() > hellos)
+        .wait_until("hello", |seen| seen.hellos.len() > hellos)
         .await;
     coordinator.with(|seen| {
         let unsent = seen.hellos[hellos].unsent.as_ref().unwrap();
         assert_eq!(unsent.members.len(), 1, "the coordinator knows of it");
     });
     node.stop().await;
-    coordinator.with(|seen| seen.refuses_journals = None);
-    node.again(&coordinator);
+    coordinator.with(|seen| seen.journal_error = None);
+    node.start_agent(&coordinator);
     coordinator
-        .until("drained", |seen| seen.drained == [1])
+        .wait_until("drained", |seen| seen.drained == [1])
         .await;
     coordinator.with(|seen| {
         let lines = &seen.journals[&("run-1".to_owned(), "w-0123456789abcdef".to_owned())];
@@ -547,12 +580,12 @@ printf '{{"s":202' >> $d/w-0123456789abcdef/00000001.ndjson"#
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_store_can_never_take_is_told_of_and_everything_behind_it_is_sent() {
-    let coordinator = Coordinator::start().await;
+async fn invalid_records_are_reported_lost_and_later_ones_upload() {
+    let coordinator = FakeCoordinator::start().await;
     let _node = Node::start(&coordinator);
     let good = hash(b"good");
     let damaged = "a".repeat(64);
-    let of_others = "b".repeat(64);
+    let missing = "b".repeat(64);
     let script = format!(
         r#"printf 'no newline'; d=$PLATFORM_SPOOL/$PLATFORM_RUN_ID; mkdir -p $d/files $d/made $d/w-fedcba9876543210
 printf good > $d/files/{good}; printf other > $d/files/{damaged}
@@ -562,14 +595,14 @@ no record
 {{"s":2,"k":"artifact","path":"damaged","sha256":"{damaged}","size_bytes":5}}
 {{"s":3,"k":"artifact","path":"good","sha256":"{good}","size_bytes":4}}
 {{"s":5,"k":"tags","tags":{{}}}}
-{{"s":6,"k":"artifact","path":"no file of it","sha256":"{of_others}","size_bytes":4}}
+{{"s":6,"k":"artifact","path":"no file of it","sha256":"{missing}","size_bytes":4}}
 END
 touch $d/made/closed; mv $d/made $d/w-0123456789abcdef
 echo '{{"s":1,"k":"tags","tags":{{}}}}' > $d/w-fedcba9876543210/00000001.ndjson"#
     );
-    coordinator.wish(vec![assignment(1, &script)]).await;
+    coordinator.assign(vec![assignment(1, &script)]).await;
     coordinator
-        .until("drained", |seen| seen.drained == [1])
+        .wait_until("drained", |seen| seen.drained == [1])
         .await;
     coordinator.with(|seen| {
         let kinds = |writer: &str| -> Vec<(u64, String)> {
@@ -604,49 +637,55 @@ echo '{{"s":1,"k":"tags","tags":{{}}}}' > $d/w-fedcba9876543210/00000001.ndjson"
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_notice_stands_once_in_the_runs_log_also_after_a_restart_of_the_agent() {
-    let coordinator = Coordinator::start().await;
+async fn notice_is_logged_once_across_agent_restart() {
+    let coordinator = FakeCoordinator::start().await;
     let mut node = Node::start(&coordinator);
     let log = node.attempt(1).join("log");
-    let told = |notice: &str, intent: wire::Intent| wire::Assignment {
+    let with_notice = |notice: &str, intent: wire::Intent| wire::Assignment {
         notice: notice.to_owned(),
         intent: intent.into(),
         ..assignment(1, "printf begun; exec sleep 1000")
     };
-    coordinator.wish(vec![told("", wire::Intent::Run)]).await;
-    coordinator.until("running", |seen| seen.running(1)).await;
+    coordinator
+        .assign(vec![with_notice("", wire::Intent::Run)])
+        .await;
+    coordinator
+        .wait_until("running", |seen| seen.running(1))
+        .await;
     // A process that runs need not have written anything yet.
     coordinator.read_log(1, 1, true).await;
     coordinator
-        .until("its first word", |seen| {
+        .wait_until("its first word", |seen| {
             let log = seen.logs.get(&1);
             log.is_some_and(|log| log.0 == b"begun")
         })
         .await;
     coordinator
-        .wish(vec![told("its GPUs idle", wire::Intent::Run)])
+        .assign(vec![with_notice("its GPUs idle", wire::Intent::Run)])
         .await;
     // The agent takes one wish after the other: this one's end says that the first was taken.
-    coordinator.wish(vec![assignment(2, "true")]).await;
+    coordinator.assign(vec![assignment(2, "true")]).await;
     coordinator
-        .until("the next run", |seen| seen.ended(2))
+        .wait_until("the next run", |seen| seen.ended(2))
         .await;
     let text = || fs::read_to_string(&log).unwrap();
     assert_eq!(text(), "begun\n[platform: its GPUs idle]\n");
 
     node.stop().await;
-    node.again(&coordinator);
+    node.start_agent(&coordinator);
     coordinator
-        .until("hello again", |seen| seen.hellos.len() == 2)
+        .wait_until("hello again", |seen| seen.hellos.len() == 2)
         .await;
-    coordinator.wish(vec![assignment(3, "true")]).await;
+    coordinator.assign(vec![assignment(3, "true")]).await;
     coordinator
-        .until("the last run", |seen| seen.ended(3))
+        .wait_until("the last run", |seen| seen.ended(3))
         .await;
     coordinator
-        .wish(vec![told("it is stopped", wire::Intent::Stop)])
+        .assign(vec![with_notice("it is stopped", wire::Intent::Stop)])
         .await;
-    coordinator.until("the end", |seen| seen.ended(1)).await;
+    coordinator
+        .wait_until("the end", |seen| seen.ended(1))
+        .await;
     assert_eq!(
         text(),
         "begun\n[platform: its GPUs idle]\n[platform: it is stopped]\n"
@@ -654,19 +693,19 @@ async fn a_notice_stands_once_in_the_runs_log_also_after_a_restart_of_the_agent(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_grows_while_it_is_stored_is_stored_as_it_is_then() {
-    let coordinator = Coordinator::start().await;
+async fn log_that_grows_during_upload_is_stored_completely() {
+    let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
     let log = node.attempt(1).join("log");
-    coordinator.with(|seen| seen.grows = Some(log));
+    coordinator.with(|seen| seen.growing_file = Some(log));
     // More than fits on the way: its end is read after it has grown.
     let script = "head -c 8388608 /dev/zero";
-    coordinator.wish(vec![assignment(1, script)]).await;
+    coordinator.assign(vec![assignment(1, script)]).await;
     coordinator
-        .until("drained", |seen| seen.drained == [1])
+        .wait_until("drained", |seen| seen.drained == [1])
         .await;
     coordinator.with(|seen| {
-        assert!(seen.grows.is_none(), "it did not grow");
+        assert!(seen.growing_file.is_none(), "it did not grow");
         let lines = &seen.journals[&("run-1".to_owned(), "agent-1-0".to_owned())];
         assert_eq!((lines.len(), &lines[0]["k"]), (1, &"artifact".into()));
         let log = &seen.blobs[lines[0]["sha256"].as_str().unwrap()];
@@ -677,66 +716,68 @@ async fn a_log_that_grows_while_it_is_stored_is_stored_as_it_is_then() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn five_hundred_short_runs_all_end() {
-    let coordinator = Coordinator::start().await;
+    let coordinator = FakeCoordinator::start().await;
     let _node = Node::start(&coordinator);
     coordinator
-        .until("hello", |seen| !seen.hellos.is_empty())
+        .wait_until("hello", |seen| !seen.hellos.is_empty())
         .await;
     let count = 500;
-    let wishes = (1..=count).map(|run| {
-        let mut wish = assignment(run, "");
-        wish.workload.as_mut().unwrap().command = vec!["/bin/true".into()];
-        wish
+    let assignments = (1..=count).map(|run| {
+        let mut desired = assignment(run, "");
+        desired.workload.as_mut().unwrap().command = vec!["/bin/true".into()];
+        desired
     });
-    coordinator.wish(wishes.collect()).await;
+    coordinator.assign(assignments.collect()).await;
     coordinator
-        .until("all ends", |seen| (1..=count).all(|run| seen.ended(run)))
+        .wait_until("all ends", |seen| (1..=count).all(|run| seen.ended(run)))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_agent_in_the_same_folder_is_refused() {
-    let coordinator = Coordinator::start().await;
+async fn rejects_second_agent_in_same_folder() {
+    let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
     coordinator
-        .until("hello", |seen| !seen.hellos.is_empty())
+        .wait_until("hello", |seen| !seen.hellos.is_empty())
         .await;
     let config =
         AgentConfig::new(&coordinator.url, "secret", "node-b", node.folder.path()).unwrap();
-    let refused = tokio::time::timeout(
+    let result = tokio::time::timeout(
         Duration::from_secs(60),
         agent::run(config, CancellationToken::new()),
     );
-    let refused = refused.await.unwrap().unwrap_err();
+    let result = result.await.unwrap().unwrap_err();
     assert!(
-        refused.to_string().contains("another agent uses"),
-        "{refused}"
+        result.to_string().contains("another agent uses"),
+        "{result}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secret_is_in_memory_while_its_run_lives_and_nowhere_else() {
-    let coordinator = Coordinator::start().await;
+async fn secrets_stay_in_memory_and_are_removed_after_run() {
+    let coordinator = FakeCoordinator::start().await;
     let node = Node::start(&coordinator);
-    let wish = |run, script| {
-        let mut wish = assignment(run, script);
-        let workload = wish.workload.as_mut().unwrap();
+    let desired = |run, script| {
+        let mut desired = assignment(run, script);
+        let workload = desired.workload.as_mut().unwrap();
         workload.secrets = vec!["HF_TOKEN".to_owned()];
-        wish
+        desired
     };
     let secrets = [("HF_TOKEN".to_owned(), b"hf_s3cret".to_vec())];
     coordinator.with(|seen| seen.secrets = Some(secrets.into()));
     // It ends when it is told to, and what is where is looked at before.
     let script = "mkfifo go; echo $PLATFORM_SECRETS > where; read go < go; \
                   env | grep [h]f_s3cret && exit 9; grep -q [h]f_s3cret $PLATFORM_SECRETS/HF_TOKEN";
-    coordinator.wish(vec![wish(17, script)]).await;
-    coordinator.until("it lives", |seen| seen.running(17)).await;
+    coordinator.assign(vec![desired(17, script)]).await;
+    coordinator
+        .wait_until("it lives", |seen| seen.running(17))
+        .await;
     let work = node.attempt(17).join("work");
-    let said = work.join("where");
-    while !fs::read_to_string(&said).is_ok_and(|text| text.ends_with('\n')) {
+    let marker = work.join("where");
+    while !fs::read_to_string(&marker).is_ok_and(|text| text.ends_with('\n')) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let folder = PathBuf::from(fs::read_to_string(said).unwrap().trim());
+    let folder = PathBuf::from(fs::read_to_string(marker).unwrap().trim());
     assert!(folder.starts_with("/dev/shm"), "{}", folder.display());
     let found = Command::new("grep")
         .args(["-rl", "--devices=skip", "hf_s3cret"])
@@ -745,14 +786,18 @@ async fn a_secret_is_in_memory_while_its_run_lives_and_nowhere_else() {
         .unwrap();
     assert_eq!(String::from_utf8_lossy(&found.stdout), "", "on no disk");
     tokio::task::spawn_blocking(move || fs::write(work.join("go"), "go\n").unwrap());
-    coordinator.until("the end", |seen| seen.ended(17)).await;
-    assert_eq!(last(&coordinator, 17).exit_code, 0);
+    coordinator
+        .wait_until("the end", |seen| seen.ended(17))
+        .await;
+    assert_eq!(last_report(&coordinator, 17).exit_code, 0);
     assert!(!folder.exists(), "it is gone with its run");
 
     coordinator.with(|seen| seen.secrets = None);
-    coordinator.wish(vec![wish(18, "true")]).await;
-    coordinator.until("the end", |seen| seen.ended(18)).await;
-    let report = last(&coordinator, 18);
+    coordinator.assign(vec![desired(18, "true")]).await;
+    coordinator
+        .wait_until("the end", |seen| seen.ended(18))
+        .await;
+    let report = last_report(&coordinator, 18);
     assert_eq!(report.end(), wire::EndKind::LaunchFailed);
     assert!(!report.node_fault && report.message.contains("was removed"));
 }

@@ -22,7 +22,7 @@ type DownSender = mpsc::Sender<Result<wire::CoordinatorMessage, Status>>;
 type BlobStream = Pin<Box<dyn tokio_stream::Stream<Item = Result<wire::BlobChunk, Status>> + Send>>;
 
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct CoordinatorState {
     pub hellos: Vec<wire::Hello>,
     /// Every report of each run, in order.
     pub reports: BTreeMap<u64, Vec<wire::MemberReport>>,
@@ -33,18 +33,18 @@ pub struct Seen {
     pub logs: BTreeMap<u64, (Vec<u8>, bool, String)>,
     pub blobs: BTreeMap<String, Vec<u8>>,
     /// Blobs that somebody asked for: whoever was asked first died in the midst of it.
-    pub asked: BTreeSet<String>,
+    pub requested_blobs: BTreeSet<String>,
     /// Absent: they are gone.
     pub secrets: Option<HashMap<String, Vec<u8>>>,
     /// Lines by tracked run and writer.
     pub journals: BTreeMap<(String, String), Vec<serde_json::Value>>,
     /// Why no journal is taken just now.
-    pub refuses_journals: Option<tonic::Code>,
+    pub journal_error: Option<tonic::Code>,
     /// A file that somebody writes to while the next blob is being sent.
-    pub grows: Option<PathBuf>,
+    pub growing_file: Option<PathBuf>,
 }
 
-impl Seen {
+impl CoordinatorState {
     pub fn last(&self, run: u64) -> Option<&wire::MemberReport> {
         self.reports.get(&run)?.last()
     }
@@ -61,24 +61,24 @@ impl Seen {
 }
 
 #[derive(Clone)]
-pub struct Coordinator {
-    seen: Arc<Mutex<Seen>>,
+pub struct FakeCoordinator {
+    seen: Arc<Mutex<CoordinatorState>>,
     changed: Arc<watch::Sender<u64>>,
     /// What should run, as a real one keeps it: told in full to every new session.
-    wishes: Arc<Mutex<HashMap<u64, wire::Assignment>>>,
+    assignments: Arc<Mutex<HashMap<u64, wire::Assignment>>>,
     session: Arc<Mutex<Option<DownSender>>>,
     epoch: Arc<Mutex<u64>>,
     pub url: String,
 }
 
-impl Coordinator {
+impl FakeCoordinator {
     pub async fn start() -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let coordinator = Self {
             seen: Arc::default(),
             changed: Arc::new(watch::channel(0).0),
-            wishes: Arc::default(),
+            assignments: Arc::default(),
             session: Arc::default(),
             epoch: Arc::default(),
             url,
@@ -92,17 +92,17 @@ impl Coordinator {
         coordinator
     }
 
-    pub fn with<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
-        let answer = look(&mut self.seen.lock().unwrap());
+    pub fn with<T>(&self, access: impl FnOnce(&mut CoordinatorState) -> T) -> T {
+        let result = access(&mut self.seen.lock().unwrap());
         self.changed.send_modify(|count| *count += 1);
-        answer
+        result
     }
 
     /// Waits until something was seen.
-    pub async fn until(&self, what: &str, seen: impl Fn(&Seen) -> bool) {
+    pub async fn wait_until(&self, what: &str, condition: impl Fn(&CoordinatorState) -> bool) {
         let mut changed = self.changed.subscribe();
         let wait = async {
-            while !seen(&self.seen.lock().unwrap()) {
+            while !condition(&self.seen.lock().unwrap()) {
                 changed.changed().await.unwrap();
             }
         };
@@ -114,7 +114,7 @@ impl Coordinator {
         }
     }
 
-    async fn say(&self, message: Down) {
+    async fn send(&self, message: Down) {
         let session = self.session.lock().unwrap().clone();
         if let Some(session) = session {
             let message = wire::CoordinatorMessage {
@@ -124,13 +124,16 @@ impl Coordinator {
         }
     }
 
-    pub async fn wish(&self, assignments: Vec<wire::Assignment>) {
+    pub async fn assign(&self, assignments: Vec<wire::Assignment>) {
         for assignment in &assignments {
             let run = assignment.key.unwrap().run;
-            self.wishes.lock().unwrap().insert(run, assignment.clone());
+            self.assignments
+                .lock()
+                .unwrap()
+                .insert(run, assignment.clone());
         }
         let session_epoch = *self.epoch.lock().unwrap();
-        self.say(Down::Desired(wire::Desired {
+        self.send(Down::Desired(wire::Desired {
             full: false,
             upsert: assignments,
             retire: Vec::new(),
@@ -140,17 +143,17 @@ impl Coordinator {
     }
 
     pub async fn stop(&self, run: u64, reason: &str) {
-        let mut wish = self.wishes.lock().unwrap().get(&run).cloned().unwrap();
-        wish.set_intent(wire::Intent::Stop);
-        wish.stop_reason = reason.to_owned();
-        self.wish(vec![wish]).await;
+        let mut assignment = self.assignments.lock().unwrap().get(&run).cloned().unwrap();
+        assignment.set_intent(wire::Intent::Stop);
+        assignment.stop_reason = reason.to_owned();
+        self.assign(vec![assignment]).await;
     }
 
     pub async fn retire(&self, run: u64) {
-        let wish = self.wishes.lock().unwrap().remove(&run).unwrap();
+        let assignment = self.assignments.lock().unwrap().remove(&run).unwrap();
         let session_epoch = *self.epoch.lock().unwrap();
-        self.say(Down::Desired(wire::Desired {
-            retire: vec![wish.key.unwrap()],
+        self.send(Down::Desired(wire::Desired {
+            retire: vec![assignment.key.unwrap()],
             session_epoch,
             ..Default::default()
         }))
@@ -158,7 +161,7 @@ impl Coordinator {
     }
 
     pub async fn read_log(&self, request: u64, run: u64, follow: bool) {
-        self.say(Down::LogRequest(wire::LogRequest {
+        self.send(Down::LogRequest(wire::LogRequest {
             request,
             key: Some(key(run)),
             offset: 0,
@@ -219,7 +222,7 @@ fn authorised<T>(request: &Request<T>) -> Result<(), Status> {
 }
 
 #[tonic::async_trait]
-impl AgentService for Coordinator {
+impl AgentService for FakeCoordinator {
     type SessionStream = DownStream;
     type GetBlobStream = BlobStream;
     type VisitStream = tokio_stream::Empty<Result<wire::Inward, Status>>;
@@ -234,7 +237,7 @@ impl AgentService for Coordinator {
         let coordinator = self.clone();
         tokio::spawn(async move {
             while let Some(Ok(message)) = up.next().await {
-                coordinator.hear(message, &sender).await;
+                coordinator.handle_message(message, &sender).await;
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(down))))
@@ -248,7 +251,7 @@ impl AgentService for Coordinator {
         let sha256 = request.into_inner().sha256;
         let bytes = self.with(|seen| seen.blobs.get(&sha256).cloned());
         let bytes = bytes.ok_or_else(|| Status::not_found(sha256.clone()))?;
-        let is_first = self.with(|seen| seen.asked.insert(sha256));
+        let is_first = self.with(|seen| seen.requested_blobs.insert(sha256));
         let mut chunks: Vec<_> = bytes
             .chunks(1000)
             .map(|chunk| {
@@ -310,7 +313,7 @@ impl AgentService for Coordinator {
         while let Some(chunk) = stream.message().await? {
             sha256.push_str(&chunk.sha256);
             bytes.extend(chunk.content);
-            if let Some(path) = self.with(|seen| seen.grows.take()) {
+            if let Some(path) = self.with(|seen| seen.growing_file.take()) {
                 let mut file = std::fs::File::options().append(true).open(path)?;
                 file.write_all(b"the end\n")?;
             }
@@ -329,7 +332,7 @@ impl AgentService for Coordinator {
         authorised(&request)?;
         let request = request.into_inner();
         self.with(|seen| {
-            if let Some(code) = seen.refuses_journals {
+            if let Some(code) = seen.journal_error {
                 return Err(Status::new(code, "no journal is taken"));
             }
             let lines = seen
@@ -369,8 +372,8 @@ impl AgentService for Coordinator {
     }
 }
 
-impl Coordinator {
-    async fn hear(&self, message: wire::AgentMessage, sender: &DownSender) {
+impl FakeCoordinator {
+    async fn handle_message(&self, message: wire::AgentMessage, sender: &DownSender) {
         match message.message.unwrap() {
             Up::Activity(_) => {}
             Up::Hello(hello) => {
@@ -385,14 +388,14 @@ impl Coordinator {
                     *epoch += 1;
                     *epoch
                 };
-                self.say(Down::Welcome(wire::Welcome {
+                self.send(Down::Welcome(wire::Welcome {
                     lease_ms: 10_000,
                     heartbeat_ms: 100,
                     session_epoch,
                 }))
                 .await;
-                let upsert = self.wishes.lock().unwrap().values().cloned().collect();
-                self.say(Down::Desired(wire::Desired {
+                let upsert = self.assignments.lock().unwrap().values().cloned().collect();
+                self.send(Down::Desired(wire::Desired {
                     full: true,
                     upsert,
                     retire: Vec::new(),
@@ -402,7 +405,7 @@ impl Coordinator {
                 self.with(|seen| seen.hellos.push(hello));
             }
             Up::Heartbeat(beat) => {
-                self.say(Down::LeaseRenewed(wire::LeaseRenewed {
+                self.send(Down::LeaseRenewed(wire::LeaseRenewed {
                     sent_boottime_us: beat.sent_boottime_us,
                 }))
                 .await;
@@ -414,7 +417,7 @@ impl Coordinator {
                         seen.reports.entry(run).or_default().push(member);
                     }
                 });
-                self.say(Down::ReportAcknowledged(wire::ReportAcknowledged {
+                self.send(Down::ReportAcknowledged(wire::ReportAcknowledged {
                     sequence: report.sequence,
                 }))
                 .await;

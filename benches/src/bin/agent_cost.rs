@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 const DEVICES: u32 = 8;
 /// What it does at its start is over by then.
-const SETTLES_WITHIN: Duration = Duration::from_secs(5);
-const MEASURED_FOR: Duration = Duration::from_secs(60);
+const WARM_UP: Duration = Duration::from_secs(5);
+const MEASURE_DURATION: Duration = Duration::from_secs(60);
 
 fn main() -> Result<()> {
     let board = |number: u32| -> Value {
@@ -33,12 +33,12 @@ fn main() -> Result<()> {
         ..Options::default()
     });
     let agent = SecondNode::join_with_driver("node-2", &platform, driver.folder());
-    std::thread::sleep(SETTLES_WITHIN);
-    let (begun, before) = (Instant::now(), cpu_seconds(agent.process())?);
-    std::thread::sleep(MEASURED_FOR);
-    let used = cpu_seconds(agent.process())? - before;
-    let percent = used / begun.elapsed().as_secs_f64() * 100.0;
-    let status = std::fs::read_to_string(format!("/proc/{}/status", agent.process()))?;
+    std::thread::sleep(WARM_UP);
+    let (started, before) = (Instant::now(), cpu_seconds(agent.pid())?);
+    std::thread::sleep(MEASURE_DURATION);
+    let used = cpu_seconds(agent.pid())? - before;
+    let percent = used / started.elapsed().as_secs_f64() * 100.0;
+    let status = std::fs::read_to_string(format!("/proc/{}/status", agent.pid()))?;
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let resident = resident.and_then(|line| line.split_whitespace().next());
     let resident_kib: f64 = resident.context("no VmRSS")?.parse()?;

@@ -15,8 +15,8 @@ const ENTRIES: u64 = 1_000_000;
 /// Callers that write the entries.
 const WRITERS: u64 = 128;
 /// Callers that go on while it catches up.
-const LOAD: usize = 8;
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const BACKGROUND_CLIENTS: usize = 8;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -27,14 +27,14 @@ async fn main() -> Result<()> {
 }
 
 /// Submits so many runs and cancels them.
-async fn write(coordinators: &Coordinators, runs: u64) -> Result<()> {
-    let left = Arc::new(AtomicU64::new(runs));
+async fn submit_and_cancel(coordinators: &Coordinators, runs: u64) -> Result<()> {
+    let remaining = Arc::new(AtomicU64::new(runs));
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..WRITERS {
-        let (coordinators, left) = (coordinators.clone(), Arc::clone(&left));
+        let (coordinators, remaining) = (coordinators.clone(), Arc::clone(&remaining));
         writers.spawn(async move {
-            let take = |left: u64| left.checked_sub(1);
-            while left
+            let take = |remaining: u64| remaining.checked_sub(1);
+            while remaining
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
                 .is_ok()
             {
@@ -52,41 +52,45 @@ async fn write(coordinators: &Coordinators, runs: u64) -> Result<()> {
 
 async fn measure(entries: u64) -> Result<()> {
     let coordinators = Coordinators::start().await?;
-    let away = coordinators
+    let follower = coordinators
         .with(|cluster| {
             let leader = cluster.leader();
-            let away = leader % 3 + 1;
-            cluster.kill(away);
-            away
+            let follower = leader % 3 + 1;
+            cluster.kill(follower);
+            follower
         })
         .await?;
     let writing = Instant::now();
-    write(&coordinators, entries / 2).await?;
+    submit_and_cancel(&coordinators, entries / 2).await?;
     let written = writing.elapsed();
-    let one = coordinators.with(move |cluster| cluster.status_of(away));
-    let one = one.await?.context("no status")?;
-    let behind = one["behind_entries"].as_u64().context("not known")?;
+    let status = coordinators.with(move |cluster| cluster.status_of(follower));
+    let status = status.await?.context("no status")?;
+    let behind = status["behind_entries"].as_u64().context("not known")?;
 
-    let goes_on = Arc::new(AtomicBool::new(true));
-    let (asked, watched) = (coordinators.clone(), Arc::clone(&goes_on));
+    let running = Arc::new(AtomicBool::new(true));
+    let (target, still_running) = (coordinators.clone(), Arc::clone(&running));
     let submit = move |caller| {
-        let coordinators = asked.clone();
+        let coordinators = target.clone();
         async move { coordinators.submit(caller, next_key()).await.map(drop) }
     };
-    let loaded = time_calls(LOAD, move || watched.load(Ordering::Relaxed), submit);
+    let loaded = time_calls(
+        BACKGROUND_CLIENTS,
+        move || still_running.load(Ordering::Relaxed),
+        submit,
+    );
     let loaded = tokio::spawn(loaded);
-    let back = Instant::now();
+    let restarted = Instant::now();
     coordinators
-        .with(move |cluster| cluster.restart(away))
+        .with(move |cluster| cluster.restart(follower))
         .await?;
     while !coordinators
-        .with(move |cluster| cluster.keeps_up(away))
+        .with(move |cluster| cluster.is_caught_up(follower))
         .await?
     {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let caught_up = back.elapsed();
-    goes_on.store(false, Ordering::Relaxed);
+    let caught_up = restarted.elapsed();
+    running.store(false, Ordering::Relaxed);
     let times = loaded.await??;
     print(
         "catching_up",

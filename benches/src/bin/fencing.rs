@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use platform_benches::print;
 use platform_e2e::random::Random;
-use platform_e2e::{Exclusive, Options, Platform, Proxy, SecondNode, Way};
+use platform_e2e::{Direction, Options, OverlapProbe, Platform, Proxy, SecondNode};
 use serde_json::json;
 use std::thread;
 use std::time::Duration;
@@ -19,7 +19,7 @@ fn main() -> Result<()> {
         arguments: vec!["--lease".to_owned(), format!("{LEASE_S}s")],
         ..Options::default()
     });
-    let own = platform.home().join("data/agent");
+    let local_agent_data = platform.home().join("data/agent");
     let mut random = Random::seeded("fencing");
     let nodes: Vec<(Proxy, SecondNode)> = (0..NODES)
         .map(|number| {
@@ -30,24 +30,24 @@ fn main() -> Result<()> {
             (proxy, node)
         })
         .collect();
-    let mut distances_ms = Vec::new();
+    let mut gaps_ms = Vec::new();
     for round in 0..ROUNDS {
         let mut runs = Vec::new();
         for (_, node) in &nodes {
             let name = format!("{}-{round}", node.name());
             let fence = json!({"mode": "fence"});
-            let run = Exclusive::submit(&platform, &name, node.name(), fence);
+            let run = OverlapProbe::submit(&platform, &name, node.name(), fence);
             run.wait_for_attempt(&platform, 1);
             runs.push(run);
         }
         for (proxy, _) in &nodes {
             // Anywhere between two heartbeats.
             thread::sleep(Duration::from_millis(random.between(0, 1000 * LEASE_S / 6)));
-            proxy.cut(Way::Up);
+            proxy.block(Direction::Up);
         }
         for (run, (_, node)) in runs.iter().zip(&nodes) {
             run.wait_for_attempt(&platform, 2);
-            distances_ms.push(run.distance_ms((&node.data(), 1), &own));
+            gaps_ms.push(run.gap_ms((&node.data(), 1), &local_agent_data));
         }
         for (run, (proxy, node)) in runs.iter().zip(&nodes) {
             proxy.heal();
@@ -56,24 +56,24 @@ fn main() -> Result<()> {
             node.wait_until_ready(&platform);
         }
     }
-    distances_ms.sort_by(f64::total_cmp);
-    let fenced = distances_ms.iter().filter(|ms| **ms > 0.0).count();
-    let all = distances_ms.len();
+    gaps_ms.sort_by(f64::total_cmp);
+    let fenced = gaps_ms.iter().filter(|ms| **ms > 0.0).count();
+    let total = gaps_ms.len();
     print(
         "fencing",
-        distances_ms[0],
+        gaps_ms[0],
         "ms at least between two attempts",
         "above 0, 100 times of 100",
         json!({
-            "fenced_first": format!("{fenced} of {all}"),
-            "median_ms": distances_ms[all / 2],
+            "fenced_first": format!("{fenced} of {total}"),
+            "median_ms": gaps_ms[total / 2],
             "lease_s": LEASE_S,
         }),
     );
     ensure!(
-        fenced == all,
+        fenced == total,
         "{} attempts lived beside the next",
-        all - fenced
+        total - fenced
     );
     Ok(())
 }

@@ -25,20 +25,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 
 const AGENTS: [usize; 3] = [200, 1_000, 2_000];
-const STEADY: Duration = Duration::from_secs(30);
+const STEADY_DURATION: Duration = Duration::from_secs(30);
 /// The lease of 30 s, its margin, and a look more: by then a leader has given up whoever it will.
 const AFTER_FAILOVER: Duration = Duration::from_secs(45);
-const BEAT_EVERY: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Joining at once: each takes two entries of the log.
-const JOINING: usize = 64;
+const JOIN_CONCURRENCY: usize = 64;
 
 #[derive(Default)]
-struct Seen {
+struct RenewalStats {
     renewals: AtomicU64,
     /// Longest time that any agent went without one, in ms.
     longest_gap_ms: AtomicU64,
     sessions: AtomicU64,
-    ends: AtomicBool,
+    stop: AtomicBool,
 }
 
 #[tokio::main]
@@ -61,38 +61,41 @@ async fn measure(agents: usize) -> Result<()> {
         .collect::<Result<_, _>>()?;
     let client: Value =
         serde_json::from_slice(&std::fs::read(cluster.home().join("client.json"))?)?;
-    let seen = Arc::new(Seen::default());
+    let stats = Arc::new(RenewalStats::default());
     let joined = Instant::now();
     let joining = futures::stream::iter(0..agents).map(|number| {
         let (client, addresses) = (client.clone(), addresses.clone());
         async move {
             let name = format!("node-{number}");
-            let connector = certified(&client, &addresses, &name).await?;
+            let connector = join_node(&client, &addresses, &name).await?;
             anyhow::Ok((name, connector))
         }
     });
-    let mut joining = joining.buffer_unordered(JOINING);
+    let mut joining = joining.buffer_unordered(JOIN_CONCURRENCY);
     let mut sessions = tokio::task::JoinSet::new();
     while let Some(agent) = joining.next().await {
         let (name, connector) = agent?;
-        let seen = Arc::clone(&seen);
-        sessions.spawn(async move { live(&name, connector, &seen).await });
+        let stats = Arc::clone(&stats);
+        sessions.spawn(async move { run_agent(&name, connector, &stats).await });
     }
     let joined = joined.elapsed();
-    while seen.sessions.load(Ordering::Relaxed) < agents as u64 {
+    while stats.sessions.load(Ordering::Relaxed) < agents as u64 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
     let leader = cluster.leader();
-    let process = cluster.process(leader).context("no leader")?;
-    seen.longest_gap_ms.store(0, Ordering::Relaxed);
-    let (renewed, cpu_before) = (seen.renewals.load(Ordering::Relaxed), cpu_seconds(process)?);
+    let process = cluster.pid(leader).context("no leader")?;
+    stats.longest_gap_ms.store(0, Ordering::Relaxed);
+    let (renewed, cpu_before) = (
+        stats.renewals.load(Ordering::Relaxed),
+        cpu_seconds(process)?,
+    );
     let started = Instant::now();
-    tokio::time::sleep(STEADY).await;
-    let took = started.elapsed().as_secs_f64();
-    let cpu_percent = (cpu_seconds(process)? - cpu_before) / took * 100.0;
-    let renewals = (seen.renewals.load(Ordering::Relaxed) - renewed) as f64 / took;
-    let steady_gap_ms = seen.longest_gap_ms.load(Ordering::Relaxed);
+    tokio::time::sleep(STEADY_DURATION).await;
+    let elapsed = started.elapsed().as_secs_f64();
+    let cpu_percent = (cpu_seconds(process)? - cpu_before) / elapsed * 100.0;
+    let renewals = (stats.renewals.load(Ordering::Relaxed) - renewed) as f64 / elapsed;
+    let steady_gap_ms = stats.longest_gap_ms.load(Ordering::Relaxed);
     let memory_mib = memory_mib(process)?;
 
     cluster.kill(leader);
@@ -101,7 +104,7 @@ async fn measure(agents: usize) -> Result<()> {
     let nodes = nodes["nodes"].as_array().context("no nodes")?;
     let lost = nodes.iter().filter(|node| node["state"] == "lost").count();
     ensure!(nodes.len() == agents, "{} nodes of {agents}", nodes.len());
-    seen.ends.store(true, Ordering::Relaxed);
+    stats.stop.store(true, Ordering::Relaxed);
     print(
         "heartbeats",
         renewals,
@@ -113,7 +116,7 @@ async fn measure(agents: usize) -> Result<()> {
             "longest_without_renewal_ms": steady_gap_ms,
             "leader_cpu_percent_of_a_core": cpu_percent,
             "leader_memory_mib": memory_mib,
-            "longest_without_renewal_over_a_failover_ms": seen.longest_gap_ms.load(Ordering::Relaxed),
+            "longest_without_renewal_over_a_failover_ms": stats.longest_gap_ms.load(Ordering::Relaxed),
             "believed_dead_after_a_failover": lost,
         }),
     );
@@ -121,21 +124,21 @@ async fn measure(agents: usize) -> Result<()> {
 }
 
 /// Joins as a node by a token of its own.
-async fn certified(client: &Value, addresses: &[http::Uri], node: &str) -> Result<Connector> {
-    let at = addresses[0].authority().context("no address")?.to_string();
-    let authority = client["authority"].as_str();
-    let trust = connector(platform_transport::plain_config(authority)?);
+async fn join_node(client: &Value, addresses: &[http::Uri], node: &str) -> Result<Connector> {
+    let address = addresses[0].authority().context("no address")?.to_string();
+    let ca_pem = client["authority"].as_str();
+    let trust = connector(platform_transport::anonymous_client_config(ca_pem)?);
     let token = client["token"].as_str().context("no token")?;
     let body = json!({"role": "agent", "node": node});
-    let request = http::Request::post(format!("https://{at}/v1/cluster/tokens"))
+    let request = http::Request::post(format!("https://{address}/v1/cluster/tokens"))
         .header("authorization", format!("Bearer {token}"))
         .header("content-type", "application/json")
         .body(http_body_util::Full::new(bytes::Bytes::from(
             serde_json::to_vec(&body)?,
         )))?;
     let http = hyper_util::client::legacy::Client::builder(hyper_util::rt::TokioExecutor::new());
-    let answer = http.build(trust).request(request).await?;
-    let body = http_body_util::BodyExt::collect(answer.into_body())
+    let response = http.build(trust).request(request).await?;
+    let body = http_body_util::BodyExt::collect(response.into_body())
         .await?
         .to_bytes();
     let created: Value = serde_json::from_slice(&body)?;
@@ -145,13 +148,13 @@ async fn certified(client: &Value, addresses: &[http::Uri], node: &str) -> Resul
     let token: JoinToken = token
         .parse()
         .map_err(|()| anyhow::anyhow!("not a join token"))?;
-    let (key, answer) = join(&at, &token, None, None, 1).await?;
-    let identity = Identity::new(&answer.authority, &answer.certificate, &key)?;
-    Ok(connector(client_config(&identity)?).to_any_of(addresses.to_vec()))
+    let (key, response) = join(&address, &token, None, None, 1).await?;
+    let identity = Identity::new(&response.authority, &response.certificate, &key)?;
+    Ok(connector(client_config(&identity)?).with_addresses(addresses.to_vec()))
 }
 
 /// One agent: a session whenever it can be had, a heartbeat a second.
-async fn live(node: &str, connector: Connector, seen: &Seen) {
+async fn run_agent(node: &str, connector: Connector, stats: &RenewalStats) {
     let Ok(endpoint) = Endpoint::from_shared(format!("https://{SERVER_NAME}")) else {
         return;
     };
@@ -160,11 +163,11 @@ async fn live(node: &str, connector: Connector, seen: &Seen) {
         .keep_alive_timeout(Duration::from_secs(5))
         .connect_with_connector_lazy(connector);
     let mut renewed = Instant::now();
-    while !seen.ends.load(Ordering::Relaxed) {
+    while !stats.stop.load(Ordering::Relaxed) {
         let _ = session(
             node,
             AgentServiceClient::new(channel.clone()),
-            seen,
+            stats,
             &mut renewed,
         )
         .await;
@@ -175,10 +178,10 @@ async fn live(node: &str, connector: Connector, seen: &Seen) {
 async fn session(
     node: &str,
     mut client: AgentServiceClient<tonic::transport::Channel>,
-    seen: &Seen,
+    stats: &RenewalStats,
     renewed: &mut Instant,
 ) -> Result<()> {
-    let (up, stream) = mpsc::channel(4);
+    let (outbound, stream) = mpsc::channel(4);
     let hello = Hello {
         node: node.to_owned(),
         pool: "default".to_owned(),
@@ -187,28 +190,30 @@ async fn session(
         protocol_version: AGENT_PROTOCOL_VERSION,
         ..Hello::default()
     };
-    let say = |message| AgentMessage {
+    let wrap = |message| AgentMessage {
         message: Some(message),
     };
-    up.send(say(agent_message::Message::Hello(hello))).await?;
-    let mut down = client
+    outbound
+        .send(wrap(agent_message::Message::Hello(hello)))
+        .await?;
+    let mut inbound = client
         .session(ReceiverStream::new(stream))
         .await?
         .into_inner();
-    seen.sessions.fetch_add(1, Ordering::Relaxed);
-    let mut beats = tokio::time::interval(BEAT_EVERY);
+    stats.sessions.fetch_add(1, Ordering::Relaxed);
+    let mut beats = tokio::time::interval(HEARTBEAT_INTERVAL);
     beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = beats.tick() => {
                 let beat = Heartbeat { sent_boottime_us: 1 };
-                up.send(say(agent_message::Message::Heartbeat(beat))).await?;
+                outbound.send(wrap(agent_message::Message::Heartbeat(beat))).await?;
             }
-            message = down.message() => {
+            message = inbound.message() => {
                 if let Some(Down::LeaseRenewed(_)) = message?.context("closed")?.message {
                     let gap_ms = u64::try_from(renewed.elapsed().as_millis())?;
-                    seen.longest_gap_ms.fetch_max(gap_ms, Ordering::Relaxed);
-                    seen.renewals.fetch_add(1, Ordering::Relaxed);
+                    stats.longest_gap_ms.fetch_max(gap_ms, Ordering::Relaxed);
+                    stats.renewals.fetch_add(1, Ordering::Relaxed);
                     *renewed = Instant::now();
                 }
             }

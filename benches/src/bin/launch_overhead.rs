@@ -17,8 +17,8 @@ fn time(command: &mut Command) -> Result<Duration> {
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let started = Instant::now();
-    let ended = command.status()?;
-    ensure!(ended.success(), "{command:?} ended with {ended}");
+    let status = command.status()?;
+    ensure!(status.success(), "{command:?} ended with {status}");
     Ok(started.elapsed())
 }
 

@@ -22,13 +22,13 @@ use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
 const CALLERS: usize = 8;
-const MEASURED: Duration = Duration::from_secs(5);
+const MEASURE_DURATION: Duration = Duration::from_secs(5);
 const METRICS: u64 = 10;
 const RUNS: u64 = 10_000;
-const PAGE: u64 = 100;
-/// A search is repeated so often, or, if it is slow, [`LEAST_TIMES`] and until [`MEASURED`] is over.
-const MOST_TIMES: usize = 41;
-const LEAST_TIMES: usize = 5;
+const PAGE_SIZE: u64 = 100;
+/// A search is repeated so often, or, if it is slow, [`MIN_ROUNDS`] and until [`MEASURED`] is over.
+const MAX_ROUNDS: usize = 41;
+const MIN_ROUNDS: usize = 5;
 /// Name, filter and order.
 const SEARCHES: [(&str, &str, &[&str]); 5] = [
     ("newest", "", &[]),
@@ -86,7 +86,12 @@ impl Server {
     }
 
     /// The answer, and the time until its last byte.
-    async fn time(&self, caller: usize, path: &str, body: &Value) -> Result<(Value, Duration)> {
+    async fn timed_post(
+        &self,
+        caller: usize,
+        path: &str,
+        body: &Value,
+    ) -> Result<(Value, Duration)> {
         let mut request = Request::post(format!("/api/2.0/mlflow/{path}"))
             .header(header::HOST, "localhost")
             .header(header::CONTENT_TYPE, "application/json");
@@ -94,40 +99,40 @@ impl Server {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(Full::from(body.to_string()))?;
-        let mut kept = self.connections[caller].lock().await;
+        let mut slot = self.connections[caller].lock().await;
         // MLflow's server closes a connection that is idle for some seconds.
-        let open = kept.take().filter(|sender| !sender.is_closed());
-        let sender = kept.insert(match open {
+        let open = slot.take().filter(|sender| !sender.is_closed());
+        let sender = slot.insert(match open {
             Some(sender) => sender,
             None => self.connect().await?,
         });
         sender.ready().await?;
-        let began = Instant::now();
-        let answer = sender.send_request(request).await?;
-        let status = answer.status();
-        let body = answer.into_body().collect().await?.to_bytes();
-        let took = began.elapsed();
+        let started = Instant::now();
+        let response = sender.send_request(request).await?;
+        let status = response.status();
+        let body = response.into_body().collect().await?.to_bytes();
+        let elapsed = started.elapsed();
         ensure!(
             status.is_success(),
             "{path}: {status} {}",
             String::from_utf8_lossy(&body)
         );
-        Ok((serde_json::from_slice(&body)?, took))
+        Ok((serde_json::from_slice(&body)?, elapsed))
     }
 
-    async fn ask(&self, caller: usize, path: &str, body: &Value) -> Result<Value> {
-        Ok(self.time(caller, path, body).await?.0)
+    async fn post(&self, caller: usize, path: &str, body: &Value) -> Result<Value> {
+        Ok(self.timed_post(caller, path, body).await?.0)
     }
 
     async fn new_experiment(&self, name: &str) -> Result<String> {
         let new = json!({ "name": name });
-        let made = self.ask(0, "experiments/create", &new).await?;
-        let id = made["experiment_id"].as_str();
+        let created = self.post(0, "experiments/create", &new).await?;
+        let id = created["experiment_id"].as_str();
         Ok(id.context("an experiment without an id")?.to_owned())
     }
 
-    async fn begin_run(&self, caller: usize, new: &Value) -> Result<String> {
-        let run = self.ask(caller, "runs/create", new).await?;
+    async fn create_run(&self, caller: usize, new: &Value) -> Result<String> {
+        let run = self.post(caller, "runs/create", new).await?;
         let id = run["run"]["info"]["run_id"].as_str();
         Ok(id.context("a run without an id")?.to_owned())
     }
@@ -139,10 +144,10 @@ async fn log_batches(server: &Arc<Server>) -> Result<Vec<Duration>> {
     let new = json!({ "experiment_id": experiment, "start_time": 1 });
     let mut runs = Vec::new();
     for caller in 0..CALLERS {
-        runs.push(server.begin_run(caller, &new).await?);
+        runs.push(server.create_run(caller, &new).await?);
     }
     let (runs, steps) = (Arc::new(runs), Arc::new(AtomicU64::new(0)));
-    let until = Instant::now() + MEASURED;
+    let deadline = Instant::now() + MEASURE_DURATION;
     let server = Arc::clone(server);
     let log = move |caller: usize| {
         let (server, runs) = (Arc::clone(&server), Arc::clone(&runs));
@@ -153,9 +158,14 @@ async fn log_batches(server: &Arc<Server>) -> Result<Vec<Duration>> {
         };
         let metrics: Vec<Value> = (0..METRICS).map(metric).collect();
         let batch = json!({ "run_id": runs[caller], "metrics": metrics });
-        async move { server.ask(caller, "runs/log-batch", &batch).await.map(drop) }
+        async move {
+            server
+                .post(caller, "runs/log-batch", &batch)
+                .await
+                .map(drop)
+        }
     };
-    time_calls(CALLERS, move || Instant::now() < until, log).await
+    time_calls(CALLERS, move || Instant::now() < deadline, log).await
 }
 
 /// Makes runs through the API.
@@ -168,10 +178,10 @@ async fn fill(server: &Server, experiment: &str, numbers: Range<u64>) -> Result<
                     "experiment_id": experiment, "run_name": run["run_name"],
                     "start_time": run["start_time"], "tags": run["tags"],
                 });
-                let id = server.begin_run(caller, &new).await?;
+                let id = server.create_run(caller, &new).await?;
                 let batch =
                     json!({ "run_id": id, "metrics": run["metrics"], "params": run["params"] });
-                server.ask(caller, "runs/log-batch", &batch).await?;
+                server.post(caller, "runs/log-batch", &batch).await?;
             }
             anyhow::Ok(())
         }
@@ -187,18 +197,18 @@ async fn search(
     order: &[&str],
 ) -> Result<Vec<f64>> {
     let mut times = vec![Vec::new(); servers.len()];
-    let until = Instant::now() + MEASURED;
-    for round in 0..MOST_TIMES {
-        if round >= LEAST_TIMES && Instant::now() > until {
+    let deadline = Instant::now() + MEASURE_DURATION;
+    for round in 0..MAX_ROUNDS {
+        if round >= MIN_ROUNDS && Instant::now() > deadline {
             break;
         }
         let mut first = None;
         for ((server, experiment), times) in servers.iter().zip(&mut times) {
             let search = json!({
-                "experiment_ids": [experiment], "filter": filter, "order_by": order, "max_results": PAGE,
+                "experiment_ids": [experiment], "filter": filter, "order_by": order, "max_results": PAGE_SIZE,
             });
-            let (found, took) = server.time(0, "runs/search", &search).await?;
-            times.push(took);
+            let (found, elapsed) = server.timed_post(0, "runs/search", &search).await?;
+            times.push(elapsed);
             let runs = found["runs"].as_array().context("nothing found")?.iter();
             let names: Vec<Value> = runs.map(|run| run["info"]["run_name"].clone()).collect();
             ensure!(
@@ -215,13 +225,13 @@ async fn search(
 }
 
 /// MLflow's own server, which ends with this.
-struct Peer {
+struct MlflowServer {
     process: Child,
     address: SocketAddr,
     folder: TempDir,
 }
 
-impl Peer {
+impl MlflowServer {
     async fn start() -> Result<Option<Self>> {
         let folder = tempfile::tempdir()?;
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
@@ -244,9 +254,9 @@ impl Peer {
             address,
             folder,
         };
-        let patience = Instant::now() + Duration::from_secs(600);
+        let deadline = Instant::now() + Duration::from_secs(600);
         while TcpStream::connect(address).await.is_err() {
-            ensure!(Instant::now() < patience, "mlflow server does not answer");
+            ensure!(Instant::now() < deadline, "mlflow server does not answer");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         Ok(Some(peer))
@@ -268,7 +278,7 @@ impl Peer {
     }
 }
 
-impl Drop for Peer {
+impl Drop for MlflowServer {
     fn drop(&mut self) {
         // It ends its workers itself.
         let id = self.process.id().to_string();
@@ -281,7 +291,7 @@ impl Drop for Peer {
 async fn main() -> Result<()> {
     let platform = Platform::start();
     let http = platform.http();
-    let peer = Peer::start().await?;
+    let peer = MlflowServer::start().await?;
     let theirs = peer.as_ref().map(|peer| Server::new(peer.address, None));
     // Ours first.
     let mut servers = Vec::new();
@@ -316,7 +326,7 @@ async fn main() -> Result<()> {
     for (server, _) in &servers {
         batches.push(log_batches(server).await?);
     }
-    let per_second = |times: &Vec<Duration>| times.len() as f64 / MEASURED.as_secs_f64();
+    let per_second = |times: &Vec<Duration>| times.len() as f64 / MEASURE_DURATION.as_secs_f64();
     let (ours, peer) = (per_second(&batches[0]), batches.get(1).map(per_second));
     print(
         "mlflow_api",

@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use coordinator_admission::NodeDescription;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::{Event, State};
-use coordinator_scheduler::Trial;
-use coordinator_scheduler::forecast::{Durations, outlook};
+use coordinator_scheduler::DryRun;
+use coordinator_scheduler::forecast::{Durations, start_estimate};
 use platform_benches::print;
 use platform_spec::{PoolName, RunId, TenantName, UserName, WorkloadSpec};
 use serde_json::json;
@@ -21,23 +21,23 @@ const HOUR_US: u64 = 3_600_000_000;
 
 fn main() -> anyhow::Result<()> {
     for nodes in SIZES {
-        let trial = full_cluster(nodes)?;
-        let (state, now_us) = trial.into_parts();
+        let simulation = full_cluster(nodes)?;
+        let (state, now_us) = simulation.into_parts();
         let waiting = state.queues().waiting(&PoolName::default_pool());
-        let gang = first_waiting(&state).context("a gang waits")?;
-        let (mut copying, mut looking, mut changes) = (Duration::MAX, Duration::MAX, 0);
+        let gang = first_queued_gang(&state).context("a gang waits")?;
+        let (mut copying, mut estimating, mut changes) = (Duration::MAX, Duration::MAX, 0);
         for _ in 0..5 {
-            let started = processor_time();
+            let started = thread_cpu_time();
             let (copy, durations) = (state.live_copy(), Durations::of(&state));
-            copying = copying.min(processor_time().saturating_sub(started));
-            let started = processor_time();
-            let seen = outlook(copy, &durations, gang, now_us).context("it waits")?;
-            looking = looking.min(processor_time().saturating_sub(started));
-            changes = seen.changes.len();
+            copying = copying.min(thread_cpu_time().saturating_sub(started));
+            let started = thread_cpu_time();
+            let estimate = start_estimate(copy, &durations, gang, now_us).context("it waits")?;
+            estimating = estimating.min(thread_cpu_time().saturating_sub(started));
+            changes = estimate.changes.len();
         }
         print(
             "outlook",
-            looking.as_secs_f64() * 1e3,
+            estimating.as_secs_f64() * 1e3,
             "ms",
             "below 50 at 1,000 nodes",
             json!({
@@ -51,7 +51,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn processor_time() -> Duration {
+fn thread_cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(
         time.tv_sec.try_into().unwrap_or(0),
@@ -60,7 +60,7 @@ fn processor_time() -> Duration {
 }
 
 /// A gang that no node has room for.
-fn first_waiting(state: &State) -> Option<RunId> {
+fn first_queued_gang(state: &State) -> Option<RunId> {
     state
         .live()
         .iter()
@@ -70,11 +70,11 @@ fn first_waiting(state: &State) -> Option<RunId> {
 }
 
 /// One GPU is left idle on every other node, and whole nodes are asked for in gangs.
-fn full_cluster(nodes: usize) -> anyhow::Result<Trial> {
-    let mut trial = Trial::new(State::default(), 1);
+fn full_cluster(nodes: usize) -> anyhow::Result<DryRun> {
+    let mut simulation = DryRun::new(State::default(), 1);
     for node in 0..nodes {
         apply(
-            &mut trial,
+            &mut simulation,
             Command::RegisterNode(commands::RegisterNode {
                 description: Box::new(description(node)?),
             }),
@@ -82,23 +82,23 @@ fn full_cluster(nodes: usize) -> anyhow::Result<Trial> {
     }
     for node in 0..nodes {
         let gpus = GPUS_PER_NODE - u32::try_from(node % 2)?;
-        submit(&mut trial, gpus, 1)?;
+        submit(&mut simulation, gpus, 1)?;
     }
-    while !trial.place().placements.is_empty() {}
+    while !simulation.place().placements.is_empty() {}
     for _ in 0..nodes * WAITING_PER_NODE {
-        submit(&mut trial, GPUS_PER_NODE, 4)?;
+        submit(&mut simulation, GPUS_PER_NODE, 4)?;
     }
-    trial.advance_to(HOUR_US);
-    Ok(trial)
+    simulation.advance_to(HOUR_US);
+    Ok(simulation)
 }
 
-fn submit(trial: &mut Trial, gpus: u32, nodes: u32) -> anyhow::Result<()> {
+fn submit(simulation: &mut DryRun, gpus: u32, nodes: u32) -> anyhow::Result<()> {
     let spec: WorkloadSpec = serde_json::from_value(json!({
         "name": "bench", "command": ["true"], "environment": {}, "gpus": gpus, "nodes": nodes,
         "tags": {"team": "bench"}, "priority": 0, "retries": 0,
     }))?;
     apply(
-        trial,
+        simulation,
         Command::Submit(commands::Submit {
             spec: Box::new(spec),
             tenant: TenantName::default_tenant(),
@@ -108,10 +108,10 @@ fn submit(trial: &mut Trial, gpus: u32, nodes: u32) -> anyhow::Result<()> {
     )
 }
 
-fn apply(trial: &mut Trial, command: Command) -> anyhow::Result<()> {
-    for event in trial.apply(command) {
-        if let Event::Rejected { refusal } = event {
-            anyhow::bail!("refused: {}", refusal.message);
+fn apply(simulation: &mut DryRun, command: Command) -> anyhow::Result<()> {
+    for event in simulation.apply(command) {
+        if let Event::Rejected { refusal: rejection } = event {
+            anyhow::bail!("refused: {}", rejection.message);
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Decisions per second of the placement inventory alone, filling empty clusters of three sizes with
 //! fractions, single GPUs, whole nodes and gangs; and how long one gang of 4,096 GPUs takes.
 
-use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
+use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::nodes::Node;
 use coordinator_scheduler::placement::{Inventory, Mix, Shape};
 use platform_benches::print;
@@ -24,19 +24,19 @@ fn main() -> anyhow::Result<()> {
             let started = Instant::now();
             if mix_is_known {
                 let mut mix = Mix::new();
-                for (shape, members) in MIX.iter().map(asked) {
-                    mix.observe(&shape, members as u64);
+                for (shape, ranks) in MIX.iter().map(request_shape) {
+                    mix.observe(&shape, ranks as u64);
                 }
                 inventory.learn(&mix);
             }
             let learnt = started.elapsed();
             let gang = shape(GPUS_PER_NODE, 1_000);
             let started = Instant::now();
-            let members = inventory.take(&gang, 512);
-            let gang_took = started.elapsed();
-            anyhow::ensure!(members.is_some(), "an empty cluster holds 4,096 GPUs");
-            if let Some(members) = members {
-                inventory.give_back(&gang, &members);
+            let ranks = inventory.take(&gang, 512);
+            let gang_elapsed = started.elapsed();
+            anyhow::ensure!(ranks.is_some(), "an empty cluster holds 4,096 GPUs");
+            if let Some(ranks) = ranks {
+                inventory.deallocate(&gang, &ranks);
             }
             let started = Instant::now();
             let (decisions, placed_milli) = fill(&mut inventory, nodes);
@@ -53,7 +53,7 @@ fn main() -> anyhow::Result<()> {
                     "decisions": decisions,
                     "us_per_decision": filled.as_secs_f64() * 1e6 / decisions as f64,
                     "allocated_pct": 100.0 * placed_milli as f64 / capacity_milli,
-                    "gang_of_4096_gpus_ms": gang_took.as_secs_f64() * 1e3,
+                    "gang_of_4096_gpus_ms": gang_elapsed.as_secs_f64() * 1e3,
                     "build_ms": built.as_secs_f64() * 1e3,
                     "learn_ms": learnt.as_secs_f64() * 1e3,
                 }),
@@ -64,10 +64,10 @@ fn main() -> anyhow::Result<()> {
 }
 
 /// GPUs, thousandths of each, members.
-type Asked = (u32, u32, usize);
+type GpuRequest = (u32, u32, usize);
 
 /// One after another, again and again.
-const MIX: [Asked; 16] = [
+const MIX: [GpuRequest; 16] = [
     (1, 500, 1),
     (1, 1_000, 1),
     (1, 250, 1),
@@ -86,8 +86,8 @@ const MIX: [Asked; 16] = [
     (1, 100, 1),
 ];
 
-fn asked((gpus, share_milli, members): &Asked) -> (Shape, usize) {
-    (shape(*gpus, *share_milli), *members)
+fn request_shape((gpus, share_milli, ranks): &GpuRequest) -> (Shape, usize) {
+    (shape(*gpus, *share_milli), *ranks)
 }
 
 fn shape(devices: u32, share_milli: u32) -> Shape {
@@ -108,16 +108,16 @@ fn shape(devices: u32, share_milli: u32) -> Shape {
 /// Asks until as much was asked for as there is.
 fn fill(inventory: &mut Inventory, nodes: usize) -> (u64, u64) {
     let capacity_milli = nodes as u64 * u64::from(GPUS_PER_NODE) * 1_000;
-    let shapes: Vec<(Shape, usize)> = MIX.iter().map(asked).collect();
-    let (mut decisions, mut asked_milli, mut placed_milli) = (0, 0, 0);
-    for (shape, members) in shapes.iter().cycle() {
-        if asked_milli >= capacity_milli {
+    let shapes: Vec<(Shape, usize)> = MIX.iter().map(request_shape).collect();
+    let (mut decisions, mut requested_milli, mut placed_milli) = (0, 0, 0);
+    for (shape, ranks) in shapes.iter().cycle() {
+        if requested_milli >= capacity_milli {
             break;
         }
-        let milli = shape.gpu_milli() * *members as u64;
-        asked_milli += milli;
+        let milli = shape.gpu_milli() * *ranks as u64;
+        requested_milli += milli;
         decisions += 1;
-        if inventory.take(shape, *members).is_some() {
+        if inventory.take(shape, *ranks).is_some() {
             placed_milli += milli;
         }
     }
@@ -136,7 +136,7 @@ fn node(number: usize) -> anyhow::Result<Node> {
                 model: "A100-80G".to_owned(),
                 memory_mib: 81_920,
                 simulated: true,
-                wiring: DeviceWiring::default(),
+                wiring: DeviceTopology::default(),
             })
             .collect(),
         cpu_milli: 96_000,

@@ -33,15 +33,17 @@ async fn measure(writers: usize) -> Result<()> {
         "a call of {largest} bytes is larger than a sender's"
     );
     let started = Instant::now();
-    let mut writing = tokio::task::JoinSet::new();
+    let mut tasks = tokio::task::JoinSet::new();
     for (writer, calls) in journals.into_iter().enumerate() {
         let connection = Connection::open(&platform).await?;
-        writing.spawn(async move {
+        tasks.spawn(async move {
             let path = format!("/v1/tracking/local-{writer:026}/journal?writer=w-{writer:016x}");
             let mut watermark = 0;
             for call in calls {
-                let answer = connection.ask(Method::POST, &path, None, call).await?;
-                watermark = answer["watermark"].as_u64().unwrap_or(0);
+                let response = connection
+                    .request_json(Method::POST, &path, None, call)
+                    .await?;
+                watermark = response["watermark"].as_u64().unwrap_or(0);
             }
             ensure!(
                 watermark as usize == CALLS * RECORDS,
@@ -50,7 +52,7 @@ async fn measure(writers: usize) -> Result<()> {
             Ok(())
         });
     }
-    while let Some(done) = writing.join_next().await {
+    while let Some(done) = tasks.join_next().await {
         done??;
     }
     let points = writers * CALLS * RECORDS * POINTS;
@@ -58,7 +60,7 @@ async fn measure(writers: usize) -> Result<()> {
     let connection = Connection::open(&platform).await?;
     let path = format!("/v1/tracking/local-{:026}/metrics?key=loss&max_points=2", 0);
     let stored = connection
-        .ask(Method::GET, &path, None, Bytes::new())
+        .request_json(Method::GET, &path, None, Bytes::new())
         .await?;
     let expected = (CALLS * RECORDS * POINTS) as u64;
     ensure!(

@@ -24,7 +24,7 @@ async fn measure(runs: usize) -> Result<()> {
         ..Options::default()
     });
     let connection = Connection::open(&platform).await?;
-    connection.every_node("cordon").await?;
+    connection.update_all_nodes("cordon").await?;
     let spec =
         json!({"name": "short", "command": ["/bin/true"], "gpus": 1, "tags": {"team": "bench"}});
     let submits = (0..runs).map(|number| {
@@ -33,10 +33,10 @@ async fn measure(runs: usize) -> Result<()> {
     });
     futures::future::try_join_all(submits).await?;
     let started = Instant::now();
-    connection.every_node("uncordon").await?;
+    connection.update_all_nodes("uncordon").await?;
     loop {
         let pools = connection
-            .ask(Method::GET, "/v1/pools", None, Bytes::new())
+            .request_json(Method::GET, "/v1/pools", None, Bytes::new())
             .await?;
         let pool = &pools["pools"][0];
         if pool["waiting"] == 0 && pool["used_milli"] == 0 {
@@ -48,10 +48,10 @@ async fn measure(runs: usize) -> Result<()> {
         );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let took = started.elapsed();
-    let rate = runs as f64 / took.as_secs_f64();
-    let ended = ended(&connection).await?;
-    ensure!(ended == runs, "{ended} of {runs} succeeded");
+    let elapsed = started.elapsed();
+    let rate = runs as f64 / elapsed.as_secs_f64();
+    let succeeded = count_succeeded(&connection).await?;
+    ensure!(succeeded == runs, "{succeeded} of {runs} succeeded");
     drop(platform);
     let spawns = spawn_per_second()?;
     print(
@@ -59,18 +59,18 @@ async fn measure(runs: usize) -> Result<()> {
         rate,
         "runs/s",
         "above 500",
-        json!({"runs": runs, "devices": 64, "seconds": took.as_secs_f64(), "peer_spawn_per_second": spawns, "ratio": rate / spawns}),
+        json!({"runs": runs, "devices": 64, "seconds": elapsed.as_secs_f64(), "peer_spawn_per_second": spawns, "ratio": rate / spawns}),
     );
     Ok(())
 }
 
 /// How many runs succeeded.
-async fn ended(connection: &Connection) -> Result<usize> {
+async fn count_succeeded(connection: &Connection) -> Result<usize> {
     let (mut count, mut before) = (0, String::new());
     loop {
         let path = format!("/v1/runs?state=succeeded&limit=1000{before}");
         let page = connection
-            .ask(Method::GET, &path, None, Bytes::new())
+            .request_json(Method::GET, &path, None, Bytes::new())
             .await?;
         count += page["runs"].as_array().map_or(0, Vec::len);
         match &page["next"] {

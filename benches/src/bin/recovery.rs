@@ -15,14 +15,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-const ENDED: u64 = 1_000_000;
-const LIVE: u64 = 10_000;
+const ENDED_RUNS: u64 = 1_000_000;
+const LIVE_RUNS: u64 = 10_000;
 const IN_FLIGHT: u64 = 2_048;
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    for ended in three_sizes(ENDED)? {
-        measure(ended, LIVE.min(ended)).await?;
+    for ended in three_sizes(ENDED_RUNS)? {
+        measure(ended, LIVE_RUNS.min(ended)).await?;
     }
     Ok(())
 }
@@ -70,23 +70,23 @@ async fn submit_one(driver: &DriverHandle, spec: &WorkloadSpec) -> Result<RunId>
 }
 
 /// Does something while somebody submits one run after another, and answers how long the longest took.
-async fn beside_submits<T>(
+async fn with_concurrent_submits<T>(
     driver: &DriverHandle,
     work: impl Future<Output = T>,
 ) -> Result<(T, Duration)> {
-    let goes_on = Arc::new(AtomicBool::new(true));
-    let (submitter, watched) = (driver.clone(), Arc::clone(&goes_on));
+    let running = Arc::new(AtomicBool::new(true));
+    let (submitter, still_running) = (driver.clone(), Arc::clone(&running));
     let submitting = tokio::spawn(async move {
-        let (spec, mut longest) = (spec()?, Duration::ZERO);
-        while watched.load(Ordering::Relaxed) {
-            let asked = Instant::now();
+        let (spec, mut max_latency) = (spec()?, Duration::ZERO);
+        while still_running.load(Ordering::Relaxed) {
+            let started = Instant::now();
             submit_one(&submitter, &spec).await?;
-            longest = longest.max(asked.elapsed());
+            max_latency = max_latency.max(started.elapsed());
         }
-        anyhow::Ok(longest)
+        anyhow::Ok(max_latency)
     });
     let done = work.await;
-    goes_on.store(false, Ordering::Relaxed);
+    running.store(false, Ordering::Relaxed);
     Ok((done, submitting.await??))
 }
 
@@ -119,11 +119,11 @@ async fn measure(ended: u64, live: u64) -> Result<()> {
     let first = first.elapsed();
     fill(&driver, live / 10, true).await?;
 
-    let again = Instant::now();
-    let (file, longest) = beside_submits(&driver, driver.snapshot()).await?;
-    let (file, again) = (file?, again.elapsed());
+    let second = Instant::now();
+    let (file, max_latency) = with_concurrent_submits(&driver, driver.snapshot()).await?;
+    let (file, second) = (file?, second.elapsed());
     // The disk has its own pauses: as long without a snapshot tells them apart.
-    let ((), undisturbed) = beside_submits(&driver, tokio::time::sleep(again)).await?;
+    let ((), baseline) = with_concurrent_submits(&driver, tokio::time::sleep(second)).await?;
     let bytes = file.metadata()?.len();
     drop((driver, thread));
     let restoring = Instant::now();
@@ -138,10 +138,10 @@ async fn measure(ended: u64, live: u64) -> Result<()> {
             "ended_runs": ended,
             "live_runs": live,
             "snapshot_mib": bytes as f64 / f64::from(1 << 20),
-            "snapshot_s": again.as_secs_f64(),
+            "snapshot_s": second.as_secs_f64(),
             "first_snapshot_s": first.as_secs_f64(),
-            "longest_submit_meanwhile_ms": longest.as_secs_f64() * 1000.0,
-            "longest_submit_without_ms": undisturbed.as_secs_f64() * 1000.0,
+            "longest_submit_meanwhile_ms": max_latency.as_secs_f64() * 1000.0,
+            "longest_submit_without_ms": baseline.as_secs_f64() * 1000.0,
             "entries": entries,
             "entries_per_second": entries as f64 / filled.as_secs_f64(),
             "applied_index": driver.applied_index(),

@@ -46,7 +46,7 @@ async fn measure(connections: usize) -> Result<(usize, f64, Vec<Duration>)> {
     for _ in 0..connections {
         opened.push(Connection::open(&platform).await?);
     }
-    opened[0].every_node("cordon").await?;
+    opened[0].update_all_nodes("cordon").await?;
     let next = Arc::new(AtomicUsize::new(0));
     let spec =
         Arc::new(json!({"name": "bench", "command": ["/bin/true"], "tags": {"team": "bench"}}));
@@ -65,9 +65,9 @@ async fn measure(connections: usize) -> Result<(usize, f64, Vec<Duration>)> {
                 if number >= SUBMITS {
                     return anyhow::Ok(times);
                 }
-                let asked = Instant::now();
+                let sent_at = Instant::now();
                 connection.submit(&format!("key-{number}"), &spec).await?;
-                times.push(asked.elapsed());
+                times.push(sent_at.elapsed());
             }
         });
     }

@@ -29,12 +29,12 @@ fn main() -> Result<()> {
         let started = Instant::now();
         let run = platform.cli_in(&folder, &arguments);
         let wall = started.elapsed().as_secs_f64();
-        let own: f64 = run
+        let script_seconds: f64 = run
             .expect(0)
             .trim()
             .parse()
             .context("the script's own time")?;
-        overheads.push(wall - own);
+        overheads.push(wall - script_seconds);
     }
     overheads.sort_by(f64::total_cmp);
     print(

@@ -7,12 +7,12 @@ use std::io::Read as _;
 use std::path::Path;
 
 /// Content address and size of a file.
-pub fn hash(place: &Path, progress: impl Fn(u64)) -> Result<(String, u64), Failure> {
-    let mut file = File::open(place).map_err(on_path("read", place))?;
+pub fn hash(path: &Path, progress: impl Fn(u64)) -> Result<(String, u64), Failure> {
+    let mut file = File::open(path).map_err(on_path("read", path))?;
     let (mut digest, mut size_bytes) = (Sha256::new(), 0);
     let mut chunk = vec![0; 1 << 20];
     loop {
-        let read = file.read(&mut chunk).map_err(on_path("read", place))?;
+        let read = file.read(&mut chunk).map_err(on_path("read", path))?;
         if read == 0 {
             return Ok((hex::encode(digest.finalize()), size_bytes));
         }

@@ -10,7 +10,9 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming};
 use platform_proto::http::{ErrorBody, IDEMPOTENCY_KEY};
-use platform_transport::{Backoff, HttpClient, RequestError, SERVER_NAME, connector, plain_config};
+use platform_transport::{
+    Backoff, HttpClient, RequestError, SERVER_NAME, anonymous_client_config, connector,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use std::fs::File;
 use std::net::IpAddr;
@@ -24,21 +26,21 @@ type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// How long a command goes on trying when nobody answers. A coordinator that restarts is back well
 /// within it; a person who forgot `platform up` still gets an answer soon.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A cluster elects another leader within it, also when the first try fails.
-const CLUSTER_PATIENCE: Duration = Duration::from_secs(10);
+const CLUSTER_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(40), Duration::from_millis(500));
 /// From a request's last byte to the head of its answer. Longer than any answer takes, so that a
 /// half-dead server does not hold a terminal for ever.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// An answer's body is read whole up to here; only streams are larger.
-const LARGEST_ANSWER_BYTES: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
-static REACHED: Mutex<Option<Endpoint>> = Mutex::new(None);
+static LAST_ENDPOINT: Mutex<Option<Endpoint>> = Mutex::new(None);
 
 /// The platform that this process last got an answer from, with a token that it did not refuse.
-pub fn reached() -> Option<Endpoint> {
-    REACHED.lock().ok()?.clone()
+pub fn last_endpoint() -> Option<Endpoint> {
+    LAST_ENDPOINT.lock().ok()?.clone()
 }
 
 /// Speaks to one platform.
@@ -48,7 +50,7 @@ pub struct Client {
     /// What requests are addressed to: the one URL, or any of several.
     base: String,
     endpoint: Endpoint,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// Bytes to send: small ones from memory, large ones from a file, both as often as need be.
@@ -59,7 +61,7 @@ pub enum Payload {
     /// In memory.
     Memory {
         /// Its media type.
-        media: &'static str,
+        content_type: &'static str,
         /// The bytes.
         bytes: Bytes,
     },
@@ -77,51 +79,51 @@ pub enum Payload {
 impl Client {
     /// A client of `endpoint`. Nothing is sent yet.
     pub fn new(endpoint: Endpoint) -> Result<Client, Failure> {
-        let has_authority = endpoint.authority.is_some();
+        let has_ca = endpoint.ca_pem.is_some();
         let mut addresses = Vec::new();
         for url in endpoint.url.split(',') {
-            addresses.push(check_url(url, has_authority)?);
+            addresses.push(check_url(url, has_ca)?);
         }
-        let trust = plain_config(endpoint.authority.as_deref()).map_err(|error| {
+        let tls_config = anonymous_client_config(endpoint.ca_pem.as_deref()).map_err(|error| {
             Failure::error(format!("the authority kept here is spoilt: {error}"))
         })?;
         let (base, connector) = if addresses.len() > 1 {
-            let any = connector(trust).to_any_of(addresses);
+            let any = connector(tls_config).with_addresses(addresses);
             (format!("https://{SERVER_NAME}"), any)
         } else {
-            (endpoint.url.clone(), connector(trust))
+            (endpoint.url.clone(), connector(tls_config))
         };
-        let patience = if has_authority {
-            CLUSTER_PATIENCE
+        let timeout = if has_ca {
+            CLUSTER_RETRY_TIMEOUT
         } else {
-            PATIENCE
+            RETRY_TIMEOUT
         };
         Ok(Client {
             http: HttpClient::new(connector),
             base,
             endpoint,
-            patience,
+            timeout,
         })
     }
 
     /// The same client with another patience.
-    pub fn with_patience(&self, patience: Duration) -> Client {
+    pub fn with_retry_timeout(&self, timeout: Duration) -> Client {
         Client {
-            patience,
+            timeout,
             ..self.clone()
         }
     }
 
     /// A client for each of its addresses.
-    pub fn each(&self) -> Result<Vec<Client>, Failure> {
+    pub fn per_address(&self) -> Result<Vec<Client>, Failure> {
         let urls = self.endpoint.url.split(',');
-        let each = urls.map(|url| {
+        let clients = urls.map(|url| {
             Client::new(Endpoint {
                 url: url.to_owned(),
                 ..self.endpoint.clone()
             })
         });
-        each.collect()
+        clients.collect()
     }
 
     /// Where it asks.
@@ -130,14 +132,15 @@ impl Client {
     }
 
     /// Has a program of the Python package ask the same platform.
-    pub fn introduce(&self, program: &mut tokio::process::Command) {
+    pub fn export_credentials(&self, program: &mut tokio::process::Command) {
         program.env("PLATFORM_URL", &self.endpoint.url);
         program.env("PLATFORM_TOKEN", &self.endpoint.token);
     }
 
     /// Reads one document.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.document(Method::GET, path, Payload::Empty, None).await
+        self.request_json(Method::GET, path, Payload::Empty, None)
+            .await
     }
 
     /// Sends a JSON body by POST, with an idempotency key.
@@ -146,7 +149,7 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, Failure> {
-        self.change(Method::POST, path, body).await
+        self.send_json(Method::POST, path, body).await
     }
 
     /// Sends a JSON body by PUT, with an idempotency key.
@@ -155,11 +158,11 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, Failure> {
-        self.change(Method::PUT, path, body).await
+        self.send_json(Method::PUT, path, body).await
     }
 
     /// Changes something: done once, however often the connection breaks.
-    async fn change<T: DeserializeOwned>(
+    async fn send_json<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -168,44 +171,55 @@ impl Client {
         let bytes = serde_json::to_vec(body)
             .map_err(|error| Failure::error(format!("cannot write the request: {error}")))?;
         let payload = Payload::Memory {
-            media: "application/json",
+            content_type: "application/json",
             bytes: bytes.into(),
         };
-        self.document(method, path, payload, Some(new_key()?)).await
+        self.request_json(method, path, payload, Some(new_idempotency_key()?))
+            .await
     }
 
     /// Changes something that takes no body.
     pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        self.document(Method::DELETE, path, Payload::Empty, Some(new_key()?))
-            .await
+        self.request_json(
+            Method::DELETE,
+            path,
+            Payload::Empty,
+            Some(new_idempotency_key()?),
+        )
+        .await
     }
 
     /// Sends bytes and reads one document.
     pub async fn post_bytes<T: DeserializeOwned>(
         &self,
         path: &str,
-        media: &'static str,
+        content_type: &'static str,
         bytes: Bytes,
     ) -> Result<T, Failure> {
-        self.document(
+        self.request_json(
             Method::POST,
             path,
-            Payload::Memory { media, bytes },
-            Some(new_key()?),
+            Payload::Memory {
+                content_type,
+                bytes,
+            },
+            Some(new_idempotency_key()?),
         )
         .await
     }
 
     /// Reads a body that is no document, whole.
     pub async fn bytes(&self, path: &str) -> Result<Bytes, Failure> {
-        let answer = self.answer(Method::GET, path, Payload::Empty, None).await?;
-        read_whole(answer.into_body()).await
+        let response = self
+            .send_with_retry(Method::GET, path, Payload::Empty, None)
+            .await?;
+        read_body(response.into_body()).await
     }
 
     /// Opens a stream: the answer's head has come, its body is read by the caller.
     pub async fn stream(&self, path: &str) -> Result<Incoming, Failure> {
         Ok(self
-            .answer(Method::GET, path, Payload::Empty, None)
+            .send_with_retry(Method::GET, path, Payload::Empty, None)
             .await?
             .into_body())
     }
@@ -213,7 +227,7 @@ impl Client {
     /// Whether the store holds a blob.
     pub async fn has_blob(&self, sha256: &str) -> Result<bool, Failure> {
         match self
-            .answer(
+            .send_with_retry(
                 Method::HEAD,
                 &format!("/v1/blobs/{sha256}"),
                 Payload::Empty,
@@ -229,18 +243,18 @@ impl Client {
 
     /// Stores a blob. Content-addressed: twice is once.
     pub async fn put_blob(&self, sha256: &str, payload: Payload) -> Result<(), Failure> {
-        let answer = self
-            .answer(
+        let response = self
+            .send_with_retry(
                 Method::PUT,
                 &format!("/v1/blobs/{sha256}"),
                 payload,
-                Some(new_key()?),
+                Some(new_idempotency_key()?),
             )
             .await?;
-        read_whole(answer.into_body()).await.map(drop)
+        read_body(response.into_body()).await.map(drop)
     }
 
-    async fn document<T: DeserializeOwned>(
+    async fn request_json<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -249,10 +263,10 @@ impl Client {
     ) -> Result<T, Failure> {
         let started = Instant::now();
         loop {
-            let answer = self
-                .answer(method.clone(), path, payload.clone(), key.clone())
+            let response = self
+                .send_with_retry(method.clone(), path, payload.clone(), key.clone())
                 .await?;
-            match read_whole(answer.into_body()).await {
+            match read_body(response.into_body()).await {
                 Ok(bytes) => {
                     return serde_json::from_slice(&bytes).map_err(|error| {
                         Failure::error(format!(
@@ -263,7 +277,7 @@ impl Client {
                     });
                 }
                 // The answer broke off half-way: the same question with the same key is safe.
-                Err(failure) if started.elapsed() >= self.patience => return Err(failure),
+                Err(failure) if started.elapsed() >= self.timeout => return Err(failure),
                 Err(_) => tokio::time::sleep(BACKOFF.delay(0)).await,
             }
         }
@@ -271,7 +285,7 @@ impl Client {
 
     /// One question, asked until it is answered or patience ends. Every call of this client may be
     /// repeated: reads change nothing, and changes carry their key.
-    async fn answer(
+    async fn send_with_retry(
         &self,
         method: Method,
         path: &str,
@@ -283,15 +297,15 @@ impl Client {
         let mut client = self.clone();
         loop {
             let failure = match client
-                .once(method.clone(), path, &payload, key.as_deref())
+                .send_once(method.clone(), path, &payload, key.as_deref())
                 .await
             {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(failure) if failure.body.code == "unavailable" => failure,
                 Err(failure) => return Err(failure),
             };
             let pause = BACKOFF.delay(retries);
-            if started.elapsed() + pause > self.patience {
+            if started.elapsed() + pause > self.timeout {
                 return Err(failure);
             }
             // A coordinator that is cut off from the others answers, and can do nothing.
@@ -301,21 +315,23 @@ impl Client {
         }
     }
 
-    async fn once(
+    async fn send_once(
         &self,
         method: Method,
         path: &str,
         payload: &Payload,
         key: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
-        let changes = key.is_some();
+        let is_write = key.is_some();
         let mut request = self.request(&method, path);
         if let Some(key) = key {
             request = request.header(IDEMPOTENCY_KEY, key);
         }
         match payload {
             Payload::Empty => {}
-            Payload::Memory { media, .. } => request = request.header(header::CONTENT_TYPE, *media),
+            Payload::Memory { content_type, .. } => {
+                request = request.header(header::CONTENT_TYPE, *content_type)
+            }
             Payload::File { size_bytes, .. } => {
                 request = request
                     .header(header::CONTENT_TYPE, "application/octet-stream")
@@ -326,16 +342,16 @@ impl Client {
             .body(body(payload))
             .map_err(|error| Failure::usage(format!("cannot ask {}: {error}", self.url())))?;
         let large = matches!(payload, Payload::File { .. });
-        let asked = self.http.request(request);
-        let answered = if large {
-            asked.await
+        let pending = self.http.request(request);
+        let result = if large {
+            pending.await
         } else {
-            match tokio::time::timeout(ANSWER_WITHIN, asked).await {
-                Ok(answered) => answered,
-                Err(_) => return Err(self.silent("no answer within 60 s", changes)),
+            match tokio::time::timeout(RESPONSE_TIMEOUT, pending).await {
+                Ok(result) => result,
+                Err(_) => return Err(self.no_response_error("no answer within 60 s", is_write)),
             }
         };
-        self.judged(method, path, answered, changes).await
+        self.check_response(method, path, result, is_write).await
     }
 
     /// Opens a call of which both bodies go on at once. It is made once: whoever makes it has asked something else
@@ -343,16 +359,18 @@ impl Client {
     pub async fn duplex(
         &self,
         path: &str,
-        sending: mpsc::Receiver<Bytes>,
+        outgoing: mpsc::Receiver<Bytes>,
     ) -> Result<Incoming, Failure> {
-        let frames = ReceiverStream::new(sending).map(|bytes| Ok(Frame::data(bytes)));
+        let frames = ReceiverStream::new(outgoing).map(|bytes| Ok(Frame::data(bytes)));
         let request = self
             .request(&Method::POST, path)
             .body(StreamBody::new(frames).boxed_unsync())
             .map_err(|error| Failure::usage(format!("cannot ask {}: {error}", self.url())))?;
-        let answered = self.http.request(request).await;
-        let answer = self.judged(Method::POST, path, answered, false).await?;
-        Ok(answer.into_body())
+        let result = self.http.request(request).await;
+        let response = self
+            .check_response(Method::POST, path, result, false)
+            .await?;
+        Ok(response.into_body())
     }
 
     fn request(&self, method: &Method, path: &str) -> http::request::Builder {
@@ -369,39 +387,39 @@ impl Client {
             )
     }
 
-    async fn judged(
+    async fn check_response(
         &self,
         method: Method,
         path: &str,
-        answered: Result<Response<Incoming>, RequestError>,
-        changes: bool,
+        result: Result<Response<Incoming>, RequestError>,
+        is_write: bool,
     ) -> Result<Response<Incoming>, Failure> {
-        let answer = answered.map_err(|error| {
+        let response = result.map_err(|error| {
             // A connection that was refused carried nothing: only then is the outcome known.
-            let unknown = changes && !error.is_connect();
-            self.silent(&why_silent(&error), unknown)
+            let outcome_unknown = is_write && !error.is_connect();
+            self.no_response_error(&describe_transport_error(&error), outcome_unknown)
         })?;
         // Other paths are those of served models, at a gateway.
         if path.starts_with("/v1/")
-            && answer.status() != StatusCode::UNAUTHORIZED
-            && !answer.status().is_server_error()
-            && let Ok(mut reached) = REACHED.lock()
+            && response.status() != StatusCode::UNAUTHORIZED
+            && !response.status().is_server_error()
+            && let Ok(mut reached) = LAST_ENDPOINT.lock()
         {
             *reached = Some(self.endpoint.clone());
         }
-        if answer.status().is_success() {
-            Ok(answer)
+        if response.status().is_success() {
+            Ok(response)
         } else {
-            Err(self.refusal(method, path, answer).await)
+            Err(self.error_from_response(method, path, response).await)
         }
     }
 
-    fn silent(&self, why: &str, unknown: bool) -> Failure {
+    fn no_response_error(&self, reason: &str, outcome_unknown: bool) -> Failure {
         let failure = Failure::unavailable(format!(
-            "no answer from the platform at {}: {why}",
+            "no answer from the platform at {}: {reason}",
             self.url()
         ));
-        if unknown {
+        if outcome_unknown {
             failure.hint(
                 "it may or may not have been done: look with `platform ps` before asking again",
             )
@@ -410,9 +428,14 @@ impl Client {
         }
     }
 
-    async fn refusal(&self, method: Method, path: &str, answer: Response<Incoming>) -> Failure {
-        let status = answer.status();
-        let bytes = read_whole(answer.into_body()).await.unwrap_or_default();
+    async fn error_from_response(
+        &self,
+        method: Method,
+        path: &str,
+        response: Response<Incoming>,
+    ) -> Failure {
+        let status = response.status();
+        let bytes = read_body(response.into_body()).await.unwrap_or_default();
         if let Ok(body) = serde_json::from_slice::<ErrorBody>(&bytes) {
             let anonymous = body.code == "unauthenticated" && body.hint.is_none();
             let failure = Failure::from_server(body);
@@ -434,8 +457,8 @@ impl Client {
             | StatusCode::GATEWAY_TIMEOUT => "unavailable",
             _ => "internal",
         };
-        let message = match own_words(&bytes) {
-            Some(words) => words,
+        let message = match third_party_error_message(&bytes) {
+            Some(text) => text,
             None => format!("{} answered {method} {path} with {status}", self.url()),
         };
         Failure::from_server(ErrorBody {
@@ -447,12 +470,12 @@ impl Client {
 }
 
 /// Why somebody refused who does not answer as the platform does: the one text of a JSON object that says so.
-fn own_words(answer: &[u8]) -> Option<String> {
-    let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
-    let mut words = ["error", "message", "detail"].iter();
-    let words = words.find_map(|key| answer.get(key)?.as_str())?;
-    let words = plain(words.trim());
-    (!words.is_empty()).then_some(words)
+fn third_party_error_message(response: &[u8]) -> Option<String> {
+    let response: serde_json::Value = serde_json::from_slice(response).ok()?;
+    let mut keys = ["error", "message", "detail"].iter();
+    let keys = keys.find_map(|key| response.get(key)?.as_str())?;
+    let keys = plain(keys.trim());
+    (!keys.is_empty()).then_some(keys)
 }
 
 fn body(payload: &Payload) -> Body {
@@ -489,25 +512,28 @@ fn body(payload: &Payload) -> Body {
     }
 }
 
-async fn read_whole(mut body: Incoming) -> Result<Bytes, Failure> {
-    let mut whole = Vec::new();
+async fn read_body(mut body: Incoming) -> Result<Bytes, Failure> {
+    let mut buffer = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            Failure::unavailable(format!("the answer broke off: {}", why_silent(&error)))
+            Failure::unavailable(format!(
+                "the answer broke off: {}",
+                describe_transport_error(&error)
+            ))
         })?;
         if let Ok(chunk) = frame.into_data() {
-            if whole.len() + chunk.len() > LARGEST_ANSWER_BYTES {
+            if buffer.len() + chunk.len() > MAX_RESPONSE_BYTES {
                 return Err(Failure::error("the answer is larger than 256 MiB")
                     .hint("ask for less with --limit"));
             }
-            whole.extend_from_slice(&chunk);
+            buffer.extend_from_slice(&chunk);
         }
     }
-    Ok(whole.into())
+    Ok(buffer.into())
 }
 
 /// Why there was no answer, in words.
-pub fn why_silent(error: &(dyn std::error::Error + 'static)) -> String {
+pub fn describe_transport_error(error: &(dyn std::error::Error + 'static)) -> String {
     let root_cause = platform_transport::root_cause(error);
     match root_cause
         .downcast_ref::<std::io::Error>()
@@ -522,24 +548,24 @@ pub fn why_silent(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 /// A token in clear text must not leave the machine, so plain HTTP goes to loopback only.
-fn check_url(url: &str, has_authority: bool) -> Result<http::Uri, Failure> {
-    let wrong = |why: &str| {
-        Failure::usage(format!("cannot use the address `{url}`: {why}"))
+fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
+    let invalid = |reason: &str| {
+        Failure::usage(format!("cannot use the address `{url}`: {reason}"))
             .allowed("http://127.0.0.1:PORT, or https://HOST:PORT of a cluster")
     };
-    let uri: http::Uri = url.parse().map_err(|_| wrong("it is not a URL"))?;
+    let uri: http::Uri = url.parse().map_err(|_| invalid("it is not a URL"))?;
     let is_encrypted = match uri.scheme_str() {
         Some("http") => false,
-        Some("https") if has_authority => true,
+        Some("https") if has_ca => true,
         Some("https") => {
-            return Err(wrong("the cluster's authority is not known here").hint(format!(
+            return Err(invalid("the cluster's authority is not known here").hint(format!(
                 "platform login --url {url} --ca-fingerprint FINGERPRINT, as `platform cluster status` prints it"
             )));
         }
-        _ => return Err(wrong("it does not start with http:// or https://")),
+        _ => return Err(invalid("it does not start with http:// or https://")),
     };
     if uri.path() != "/" && !uri.path().is_empty() || uri.query().is_some() {
-        return Err(wrong("it has a path"));
+        return Err(invalid("it has a path"));
     }
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let loopback = host == "localhost"
@@ -548,7 +574,7 @@ fn check_url(url: &str, has_authority: bool) -> Result<http::Uri, Failure> {
             .is_ok_and(|address| address.is_loopback());
     if !loopback && !is_encrypted {
         return Err(
-            wrong("without TLS the token would cross the network in the clear")
+            invalid("without TLS the token would cross the network in the clear")
                 .hint("tunnel: ssh -L 7477:127.0.0.1:7477 HOST"),
         );
     }
@@ -556,7 +582,7 @@ fn check_url(url: &str, has_authority: bool) -> Result<http::Uri, Failure> {
 }
 
 /// A key that nobody else draws.
-fn new_key() -> Result<String, Failure> {
+fn new_idempotency_key() -> Result<String, Failure> {
     random_hex(16)
 }
 
@@ -573,8 +599,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_answers_in_words_of_its_own_is_quoted() {
-        for (answer, words) in [
+    fn extracts_message_from_third_party_error_body() {
+        for (response, text) in [
             (
                 r#"{"error": "column age is missing"}"#,
                 Some("column age is missing"),
@@ -592,7 +618,11 @@ mod tests {
             ("<html>", None),
             ("", None),
         ] {
-            assert_eq!(own_words(answer.as_bytes()).as_deref(), words, "{answer}");
+            assert_eq!(
+                third_party_error_message(response.as_bytes()).as_deref(),
+                text,
+                "{response}"
+            );
         }
     }
 

@@ -26,7 +26,7 @@ pub struct Endpoint {
     /// Bearer token.
     pub token: String,
     /// Certificate of the cluster's authority, PEM.
-    pub authority: Option<String>,
+    pub ca_pem: Option<String>,
 }
 
 /// $PLATFORM_HOME, else `~/.engineersofai-platform`.
@@ -43,9 +43,9 @@ pub fn home() -> Result<PathBuf, Failure> {
 }
 
 /// The folder that was named, or that of this service under PLATFORM_HOME.
-pub fn data_folder(named: Option<PathBuf>, service: &str) -> Result<PathBuf, Failure> {
-    match named {
-        Some(named) => Ok(named),
+pub fn data_folder(explicit: Option<PathBuf>, service: &str) -> Result<PathBuf, Failure> {
+    match explicit {
+        Some(explicit) => Ok(explicit),
         None => Ok(home()?.join("data").join(service)),
     }
 }
@@ -116,7 +116,7 @@ pub fn endpoint(
         }
     };
     // The authority's certificate is public, so it may go with any URL: only its own cluster can answer by it.
-    let authority = file.as_ref().and_then(|file| file.authority.clone());
+    let ca_pem = file.as_ref().and_then(|file| file.authority.clone());
     let token = match (token, file) {
         (Some(token), _) => token.to_owned(),
         (None, Some(file)) if trim(&file.url) == url => file.token,
@@ -131,11 +131,7 @@ pub fn endpoint(
         )
         .hint("platform login --url URL"));
     }
-    Ok(Endpoint {
-        url,
-        token,
-        authority,
-    })
+    Ok(Endpoint { url, token, ca_pem })
 }
 
 #[cfg(test)]
@@ -152,14 +148,14 @@ mod tests {
     }
 
     #[test]
-    fn a_token_in_the_file_never_goes_to_another_address() {
-        let refused = endpoint(
+    fn saved_token_is_not_sent_to_other_urls() {
+        let error = endpoint(
             Some("http://127.0.0.1:1"),
             None,
             file("http://127.0.0.1:7477"),
         )
         .unwrap_err();
-        assert_eq!(refused.exit, cli_output::failure::exit::FORBIDDEN);
+        assert_eq!(error.exit, cli_output::failure::exit::FORBIDDEN);
         assert!(
             endpoint(
                 Some("http://127.0.0.1:7477/"),
@@ -186,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_file_is_for_its_user_alone() {
+    fn client_file_is_readable_only_by_owner() {
         let home = tempfile::tempdir().unwrap();
         let written = ClientFile {
             url: "http://127.0.0.1:7477".to_owned(),
@@ -202,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_client_file_is_named() {
+    fn parse_error_names_client_file() {
         let home = tempfile::tempdir().unwrap();
         std::fs::write(client_file(home.path()), "{").unwrap();
         assert!(

@@ -42,7 +42,7 @@ impl Global {
     /// The same flags with the token that --token-file names.
     pub fn with_token(mut self, printer: &Printer) -> Result<Self, Failure> {
         if let Some(file) = self.token_file.take() {
-            let token = terminal::secret_in(printer, &file, "token")?;
+            let token = terminal::read_secret_file(printer, &file, "token")?;
             if file == Path::new("-") {
                 TYPED_TOKEN.get_or_init(|| token.clone());
             }

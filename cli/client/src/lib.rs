@@ -9,7 +9,7 @@ pub mod parse;
 mod paths;
 pub mod time_zone;
 
-pub use authority::fetch_authority;
-pub use client::{Client, Payload, random_hex, reached, why_silent};
+pub use authority::fetch_ca_certificate;
+pub use client::{Client, Payload, describe_transport_error, last_endpoint, random_hex};
 pub use global::{Global, TYPED_TOKEN};
 pub use paths::{escape, is_array, run_path, with_query};

@@ -7,7 +7,7 @@ use platform_proto::http::TimeZoneView;
 use platform_spec::Zone;
 
 /// The time zone of the policy, with the server's offsets: this machine's database may be older.
-pub async fn of_platform(client: &Client) -> Result<Zone, Failure> {
+pub async fn platform_zone(client: &Client) -> Result<Zone, Failure> {
     match fetch(client, None).await {
         // Servers of earlier releases have UTC alone.
         Err(failure) if failure.exit == exit::NOT_FOUND => Ok(Zone::default()),
@@ -16,7 +16,7 @@ pub async fn of_platform(client: &Client) -> Result<Zone, Failure> {
 }
 
 /// The time zone of this name; UTC without one.
-pub async fn named(client: &Client, name: Option<&str>) -> Result<Zone, Failure> {
+pub async fn by_name(client: &Client, name: Option<&str>) -> Result<Zone, Failure> {
     match name {
         Some(name) => fetch(client, Some(name.to_owned())).await,
         None => Ok(Zone::default()),
@@ -39,10 +39,10 @@ async fn fetch(client: &Client, name: Option<String>) -> Result<Zone, Failure> {
 }
 
 /// As [`parse::moment_us`]. The server is asked for the time zone only if the text is a date.
-pub async fn moment_us(client: &Client, text: &str, now_us: u64) -> Result<u64, Failure> {
+pub async fn timestamp_us(client: &Client, text: &str, now_us: u64) -> Result<u64, Failure> {
     let zone = match parse::duration_ms(text) {
         Ok(_) => Zone::default(),
-        Err(_) => of_platform(client).await?,
+        Err(_) => platform_zone(client).await?,
     };
-    parse::moment_us(text, now_us, &zone)
+    parse::timestamp_us(text, now_us, &zone)
 }

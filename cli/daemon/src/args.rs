@@ -23,7 +23,7 @@ pub enum Service {
 
 /// How a process that stays writes its own log, to standard error.
 #[derive(Debug, Clone, Args)]
-pub struct Logging {
+pub struct LoggingArgs {
     /// What to log: error, warn, info, debug, or a filter like coordinator=debug
     #[arg(
         long,
@@ -49,7 +49,7 @@ pub enum LogFormat {
 
 /// What a node says of itself.
 #[derive(Debug, Args)]
-pub struct Node {
+pub struct NodeArgs {
     /// Simulated devices: 8xA100-80G, 4xA100-80G,4xT4, or 8xA100-80G/4 in NVLink islands of 4 [default:
     /// the machine's own]
     #[arg(long, value_name = "NxMODEL", value_delimiter = ',')]
@@ -98,40 +98,40 @@ pub struct Node {
     pub metrics: Option<SocketAddr>,
 }
 
-impl Node {
+impl NodeArgs {
     /// What was given, by the keys of a settings file.
     pub fn settings(&self) -> Table {
         let binds: Vec<String> = self.bind.iter().map(Bind::to_string).collect();
         let readings = self.simulated_readings.as_ref();
-        let texts = [
+        let values = [
             ("node", self.node.clone()),
             ("pool", self.pool.clone()),
             ("rack", self.rack.clone()),
             ("registry", self.registry.clone()),
             ("metrics", self.metrics.map(|address| address.to_string())),
-            ("devices", joined(&self.devices)),
-            ("bind", joined(&binds)),
+            ("devices", comma_separated(&self.devices)),
+            ("bind", comma_separated(&binds)),
             (
                 "simulated_readings",
                 readings.map(|path| path.display().to_string()),
             ),
         ];
-        let texts = texts.into_iter();
-        let texts = texts.filter_map(|(key, text)| Some((key.to_owned(), text?.into())));
+        let values = values.into_iter();
+        let values = values.filter_map(|(key, text)| Some((key.to_owned(), text?.into())));
         let switches = [
             ("containers_only", self.containers_only),
             ("unconfined", self.unconfined),
             ("mps", self.mps),
         ];
-        let on = switches.into_iter().filter(|(_, is_on)| *is_on);
-        texts
-            .chain(on.map(|(key, _)| (key.to_owned(), true.into())))
+        let enabled = switches.into_iter().filter(|(_, is_on)| *is_on);
+        values
+            .chain(enabled.map(|(key, _)| (key.to_owned(), true.into())))
             .collect()
     }
 }
 
-fn joined(texts: &[String]) -> Option<String> {
-    (!texts.is_empty()).then(|| texts.join(","))
+fn comma_separated(values: &[String]) -> Option<String> {
+    (!values.is_empty()).then(|| values.join(","))
 }
 
 const COORDINATOR_EXAMPLES: &str = "\
@@ -153,7 +153,7 @@ After `init` or `join`, `platform coordinator` alone starts it again.";
 pub struct Coordinator {
     /// Begin or join a cluster first.
     #[command(subcommand)]
-    pub first: Option<First>,
+    pub first: Option<Bootstrap>,
     /// Settings in a TOML file: its keys are the flags below, and a flag given here counts before them
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -187,12 +187,12 @@ pub struct Coordinator {
     pub lease: Duration,
     /// How to log.
     #[command(flatten)]
-    pub logging: Logging,
+    pub logging: LoggingArgs,
 }
 
 /// What a coordinator of a cluster does once, before it serves.
 #[derive(Debug, Subcommand)]
-pub enum First {
+pub enum Bootstrap {
     /// Create a cluster with this coordinator as its first member
     Init {
         /// Where the others, agents and clients will reach it
@@ -230,7 +230,7 @@ Examples:
 pub struct Agent {
     /// Make it a service, or find out what this node lacks.
     #[command(subcommand)]
-    pub verb: Option<AgentVerb>,
+    pub verb: Option<AgentCommand>,
     /// Settings in a TOML file: its keys are the flags below, and a flag given here counts before them. SIGHUP starts
     /// the agent anew with what the file says then; its runs go on
     #[arg(long, value_name = "FILE")]
@@ -247,19 +247,19 @@ pub struct Agent {
     pub join_file: Option<PathBuf>,
     /// The node.
     #[command(flatten)]
-    pub node: Node,
+    pub node: NodeArgs,
     /// Where gateways on other machines reach the models that this node serves, once it has joined a cluster
     /// [default: port 7481 of the address from which it reaches the coordinators]
     #[arg(long, value_name = "ADDR:PORT")]
     pub serve: Option<SocketAddr>,
     /// How to log.
     #[command(flatten)]
-    pub logging: Logging,
+    pub logging: LoggingArgs,
 }
 
 /// What else an agent's command can do.
 #[derive(Debug, Subcommand)]
-pub enum AgentVerb {
+pub enum AgentCommand {
     /// Install the agent as a systemd service that joins a cluster
     ///
     /// Installs the program, its settings and its systemd units. Running it again changes only what differs.
@@ -292,7 +292,7 @@ pub struct Install {
     pub join_file: Option<PathBuf>,
     /// The node.
     #[command(flatten)]
-    pub node: Node,
+    pub node: NodeArgs,
     /// Write settings also where there are some already: those, with what is given here
     #[arg(long)]
     pub replace: bool,
@@ -336,7 +336,11 @@ pub struct Gateway {
     pub listen: SocketAddr,
     /// SHA-256 of the cluster's authority, as `platform cluster status` prints it [default: the one that `platform
     /// login` was told here]
-    #[arg(long = "ca-fingerprint", alias = "authority", value_name = "FINGERPRINT")]
+    #[arg(
+        long = "ca-fingerprint",
+        alias = "authority",
+        value_name = "FINGERPRINT"
+    )]
     pub authority: Option<String>,
     /// Where people reach it, as https://models.internal [default: the address that it listens on]
     #[arg(long, value_name = "URL")]
@@ -355,13 +359,13 @@ pub struct Gateway {
     pub linger: Option<Duration>,
     /// How to log.
     #[command(flatten)]
-    pub logging: Logging,
+    pub logging: LoggingArgs,
 }
 
 /// How long an agent's lease is.
 pub fn lease(text: &str) -> Result<Duration, Failure> {
     let lease = duration(text)?;
-    if coordinator::LEASES.contains(&lease) {
+    if coordinator::LEASE_RANGE.contains(&lease) {
         return Ok(lease);
     }
     Err(Failure::usage(format!("a lease of `{text}` is out of range")).allowed("2s to 1h"))

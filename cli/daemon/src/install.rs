@@ -24,18 +24,18 @@ const PACKAGED_UNIT: &str = "usr/lib/systemd/system/platform-agent.service";
 const SETTINGS: &str = "etc/engineersofai-platform/agent.toml";
 /// Path of the settings on this machine, without another root.
 pub const SETTINGS_FILE: &str = "/etc/engineersofai-platform/agent.toml";
-const AGENT: &str = "platform-agent.service";
-const WATCHDOG: &str = "platform-watchdog.service";
+const AGENT_UNIT: &str = "platform-agent.service";
+const WATCHDOG_UNIT: &str = "platform-watchdog.service";
 /// Units that are enabled, and always replaced by this version's.
-const OWN: [&str; 2] = [WATCHDOG, AGENT];
+const MANAGED_UNITS: [&str; 2] = [WATCHDOG_UNIT, AGENT_UNIT];
 /// The units of coordinator and gateway are installed but not enabled.
 const UNITS: [(&str, &str); 4] = [
     (
-        WATCHDOG,
+        WATCHDOG_UNIT,
         include_str!("../../../deploy/systemd/platform-watchdog.service"),
     ),
     (
-        AGENT,
+        AGENT_UNIT,
         include_str!("../../../deploy/systemd/platform-agent.service"),
     ),
     (
@@ -48,23 +48,24 @@ const UNITS: [(&str, &str); 4] = [
     ),
 ];
 /// Configuration of needrestart, which Ubuntu runs after every upgrade: restarting this service would end its runs.
-const EXEMPT: &str = "# Runs of the ML platform live in this service.\n$nrconf{override_rc}{qr(^platform-watchdog)} = 0;\n";
+const NEEDRESTART_CONFIG: &str = "# Runs of the ML platform live in this service.\n$nrconf{override_rc}{qr(^platform-watchdog)} = 0;\n";
 /// Hint for nodes where runs without an image are processes of root. The page has the steps, whose order matters.
-pub const CONTAINERS_ONLY: &str =
+pub const CONTAINERS_ONLY_HINT: &str =
     "to run only containers: docs/security.md, \"Nodes that run only containers\"";
 /// Hint for nodes whose runs are still held by the launcher of an earlier version: restarting it ends them, so the node
 /// has to be drained first.
-pub const RENEW_WATCHDOG: &str = "drain this node, then: systemctl restart platform-watchdog";
+pub const RESTART_WATCHDOG_HINT: &str =
+    "drain this node, then: systemctl restart platform-watchdog";
 /// Data folder of the agent's service: the default folder under the `PLATFORM_HOME` of its unit. systemd lets the unit
 /// write nowhere else, so the settings file has no key for it.
-const DATA: &str = "var/lib/engineersofai-platform/data/agent";
+const DATA_FOLDER: &str = "var/lib/engineersofai-platform/data/agent";
 
 /// The folder of this machine's agent, where it is installed as a service and nobody has named another home.
 ///
 /// # Errors
 ///
 /// Only root can read it; to other users a healthy node would look broken.
-pub fn data_of_service() -> Result<Option<PathBuf>, Failure> {
+pub fn service_data_folder() -> Result<Option<PathBuf>, Failure> {
     if std::env::var_os("PLATFORM_HOME").is_some() || !Path::new(SETTINGS_FILE).exists() {
         return Ok(None);
     }
@@ -72,59 +73,60 @@ pub fn data_of_service() -> Result<Option<PathBuf>, Failure> {
         let failure = Failure::forbidden("only root can look into this machine's agent");
         return Err(failure.hint("run it with sudo: sudo platform agent doctor"));
     }
-    Ok(Some(Path::new("/").join(DATA)))
+    Ok(Some(Path::new("/").join(DATA_FOLDER)))
 }
 
 /// What is done, or would be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Step {
+struct InstallStep {
     what: String,
     /// `written`, `unchanged`, `kept`, `joined`, `started`.
     outcome: &'static str,
 }
 
-struct File {
+struct InstallFile {
     path: PathBuf,
     content: Vec<u8>,
     mode: u32,
     /// Where there is one, it stays: a person may have changed it.
-    is_theirs: bool,
+    preserve_existing: bool,
 }
 
 /// Installs it, and starts it where the machine runs.
 pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcome {
     let token = join_token(printer, install.join.clone(), install.join_file.as_deref())?;
     let url = global.url.as_deref();
-    let is_machine = install.root == Path::new("/");
-    if is_machine && !install.dry_run {
-        check_machine()?;
+    let is_live_system = install.root == Path::new("/");
+    if is_live_system && !install.dry_run {
+        require_root_and_systemd()?;
     }
     // Everything that can be refused comes before the first change to the machine.
-    let (settings, said) = agents_settings(&install, url)?;
-    let joined = join(&install, url, token, &said).await?;
+    let (settings, configured) = agent_settings(&install, url)?;
+    let joined = join(&install, url, token, &configured).await?;
     let mut steps = Vec::new();
     for file in files(&install, settings)? {
-        steps.push(lay_down(&file, &install)?);
+        steps.push(install_file(&file, &install)?);
     }
     steps.extend(joined);
-    let is_news = steps
+    let has_changes = steps
         .iter()
         .any(|step| ["written", "joined"].contains(&step.outcome));
-    if is_machine && (is_news || !is_served()) {
+    if is_live_system && (has_changes || !is_service_current()) {
         steps.push(start(install.dry_run)?);
     }
-    let has_old_watchdog = is_machine && has_old_watchdog();
+    let has_old_watchdog = is_live_system && has_old_watchdog();
     let text = |_| {
-        let line = |step: &Step| format!("{:9}  {}\n", step.outcome, step.what);
+        let line = |step: &InstallStep| format!("{:9}  {}\n", step.outcome, step.what);
         let mut text: String = steps.iter().map(line).collect();
         if install.dry_run {
             text.push_str("nothing was done: this was a dry run\n");
-        } else if is_machine {
+        } else if is_live_system {
             text.push_str(
                 "its log: journalctl -u platform-agent · what it lacks: platform agent doctor\n",
             );
         }
-        let is_kept_unit = |step: &&Step| step.outcome == "kept" && step.what.ends_with(".service");
+        let is_kept_unit =
+            |step: &&InstallStep| step.outcome == "kept" && step.what.ends_with(".service");
         for unit in steps.iter().filter(is_kept_unit) {
             text.push_str(&format!(
                 "{} is not as this version has it; to compare, move it away and install again\n",
@@ -133,12 +135,12 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
         }
         if has_old_watchdog {
             text.push_str(&format!(
-                "runs are still held by the program of before; {RENEW_WATCHDOG}\n"
+                "runs are still held by the program of before; {RESTART_WATCHDOG_HINT}\n"
             ));
         }
-        if !settings::is_on(&said, "containers_only") {
+        if !settings::is_enabled(&configured, "containers_only") {
             text.push_str(&format!(
-                "runs without an image are processes of root here; {CONTAINERS_ONLY}\n"
+                "runs without an image are processes of root here; {CONTAINERS_ONLY_HINT}\n"
             ));
         }
         text
@@ -150,7 +152,7 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
 }
 
 /// Before anything is written.
-fn check_machine() -> Result<(), Failure> {
+fn require_root_and_systemd() -> Result<(), Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(
             Failure::forbidden("a service of the machine is installed by root")
@@ -164,27 +166,27 @@ fn check_machine() -> Result<(), Failure> {
     Ok(())
 }
 
-fn files(install: &Install, settings: File) -> Result<Vec<File>, Failure> {
+fn files(install: &Install, settings: InstallFile) -> Result<Vec<InstallFile>, Failure> {
     let program_and_units = match is_packaged(&install.root) {
         true => Vec::new(),
         false => program_and_units(&install.root)?,
     };
-    let examples = ["coordinator", "gateway"].map(|service| File {
+    let examples = ["coordinator", "gateway"].map(|service| InstallFile {
         path: install
             .root
             .join(format!("etc/engineersofai-platform/{service}.toml.example")),
         // systemd lets these units write only to the default data folder.
         content: settings::template(service, &Table::new(), &["data"]).into_bytes(),
         mode: 0o644,
-        is_theirs: false,
+        preserve_existing: false,
     });
     // needrestart restarts services whose libraries were upgraded, which would end this one's runs.
-    let restarts = install.root.join("etc/needrestart/conf.d");
-    let exempt = restarts.is_dir().then(|| File {
-        path: restarts.join("engineersofai-platform.conf"),
-        content: EXEMPT.into(),
+    let needrestart_folder = install.root.join("etc/needrestart/conf.d");
+    let exempt = needrestart_folder.is_dir().then(|| InstallFile {
+        path: needrestart_folder.join("engineersofai-platform.conf"),
+        content: NEEDRESTART_CONFIG.into(),
         mode: 0o644,
-        is_theirs: false,
+        preserve_existing: false,
     });
     let all = program_and_units.into_iter().chain([settings]);
     Ok(all.chain(examples).chain(exempt).collect())
@@ -194,20 +196,20 @@ fn is_packaged(root: &Path) -> bool {
     root.join(PACKAGED_UNIT).exists()
 }
 
-fn program_and_units(root: &Path) -> Result<Vec<File>, Failure> {
-    let own = std::env::current_exe()
+fn program_and_units(root: &Path) -> Result<Vec<InstallFile>, Failure> {
+    let executable = std::env::current_exe()
         .map_err(|error| Failure::error(format!("cannot find this program's own file: {error}")))?;
-    let program = File {
+    let program = InstallFile {
         path: root.join(PROGRAM),
-        content: fs::read(&own).map_err(on_path("read", &own))?,
+        content: fs::read(&executable).map_err(on_path("read", &executable))?,
         mode: 0o755,
-        is_theirs: false,
+        preserve_existing: false,
     };
-    let units = UNITS.map(|(name, content)| File {
+    let units = UNITS.map(|(name, content)| InstallFile {
         path: root.join("etc/systemd/system").join(name),
         content: content.into(),
         mode: 0o644,
-        is_theirs: !OWN.contains(&name),
+        preserve_existing: !MANAGED_UNITS.contains(&name),
     });
     Ok([program].into_iter().chain(units).collect())
 }
@@ -215,36 +217,36 @@ fn program_and_units(root: &Path) -> Result<Vec<File>, Failure> {
 /// The settings file to write, and the settings that count from now on. --replace merges the given settings into the
 /// existing file; otherwise an existing file stays. Either way the result is checked: an agent that cannot start with its
 /// settings would end the node's runs.
-fn agents_settings(install: &Install, url: Option<&str>) -> Result<(File, Table), Failure> {
+fn agent_settings(install: &Install, url: Option<&str>) -> Result<(InstallFile, Table), Failure> {
     let path = install.root.join(SETTINGS);
-    let there = read(&path)?.map(|text| String::from_utf8_lossy(&text).into_owned());
+    let existing = read_if_exists(&path)?.map(|text| String::from_utf8_lossy(&text).into_owned());
     let (kept, replaced) = match install.replace {
-        false => (there, None),
-        true => (None, there),
+        false => (existing, None),
+        true => (None, existing),
     };
-    let mut set = match &replaced {
+    let mut merged = match &replaced {
         None => Table::new(),
-        Some(text) => settings::said("agent", &path, text)?,
+        Some(text) => settings::parse("agent", &path, text)?,
     };
-    set.extend(install.node.settings());
+    merged.extend(install.node.settings());
     if let Some(url) = url {
-        set.insert("url".to_owned(), url.into());
+        merged.insert("url".to_owned(), url.into());
     }
-    let content = settings::template("agent", &set, &["data"]);
-    let counts = kept.as_ref().unwrap_or(&content);
-    settings::check_text("agent", &path, counts)?;
-    let said = settings::said("agent", &path, counts)?;
-    let file = File {
+    let content = settings::template("agent", &merged, &["data"]);
+    let effective = kept.as_ref().unwrap_or(&content);
+    settings::check_text("agent", &path, effective)?;
+    let configured = settings::parse("agent", &path, effective)?;
+    let file = InstallFile {
         path,
         content: content.into_bytes(),
         mode: 0o600,
-        is_theirs: !install.replace,
+        preserve_existing: !install.replace,
     };
-    Ok((file, said))
+    Ok((file, configured))
 }
 
 /// What a file holds, if it is there.
-fn read(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
+fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
     match fs::read(path) {
         Ok(content) => Ok(Some(content)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -252,16 +254,16 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
     }
 }
 
-fn lay_down(file: &File, install: &Install) -> Result<Step, Failure> {
-    let step = |outcome| Step {
+fn install_file(file: &InstallFile, install: &Install) -> Result<InstallStep, Failure> {
+    let step = |outcome| InstallStep {
         what: file.path.display().to_string(),
         outcome,
     };
-    let before = read(&file.path)?;
-    if before.as_ref() == Some(&file.content) {
+    let existing = read_if_exists(&file.path)?;
+    if existing.as_ref() == Some(&file.content) {
         return Ok(step("unchanged"));
     }
-    if before.is_some() && file.is_theirs {
+    if existing.is_some() && file.preserve_existing {
         return Ok(step("kept"));
     }
     if !install.dry_run {
@@ -271,7 +273,7 @@ fn lay_down(file: &File, install: &Install) -> Result<Step, Failure> {
 }
 
 /// Replaces a file by renaming: a running program cannot be overwritten, and readers see the old file or the new one.
-fn replace(file: &File) -> std::io::Result<()> {
+fn replace(file: &InstallFile) -> std::io::Result<()> {
     if let Some(folder) = file.path.parent() {
         fs::create_dir_all(folder)?;
     }
@@ -295,41 +297,42 @@ async fn join(
     install: &Install,
     url: Option<&str>,
     token: Option<String>,
-    said: &Table,
-) -> Result<Option<Step>, Failure> {
-    let data = install.root.join(DATA);
+    configured: &Table,
+) -> Result<Option<InstallStep>, Failure> {
+    let data = install.root.join(DATA_FOLDER);
     // A damaged membership is none.
-    let known = || agent::membership::load(&data).ok().flatten();
-    let check = || match joined_otherwise(known(), said) {
+    let load_membership = || agent::membership::load(&data).ok().flatten();
+    let check = || match mismatched_name(load_membership(), configured) {
         None => Ok(()),
         Some(name) => {
             let message = format!("the node has joined as {name}, and its settings say otherwise");
-            let over = match install.root.join(SETTINGS).exists() {
+            let replace_flag = match install.root.join(SETTINGS).exists() {
                 true => " --replace",
                 false => "",
             };
-            let hint = format!("the same command again with --node {name}{over}, without --join");
+            let hint =
+                format!("the same command again with --node {name}{replace_flag}, without --join");
             Err(Failure::usage(message).hint(hint))
         }
     };
     let Some(token) = token else {
         check()?;
         if install.root == Path::new("/") {
-            check_belongs(known().is_some(), said)?;
+            check_credentials(load_membership().is_some(), configured)?;
         }
         return Ok(None);
     };
-    let member = known();
+    let member = load_membership();
     let url = url.map(str::to_owned);
     let url = url.or_else(|| member.as_ref().map(|member| member.urls()));
-    let url = url.or_else(|| Some(said.get("url")?.as_str()?.to_owned()));
-    let url = url.ok_or_else(services::agent::lacks_its_way)?;
-    let step = |outcome, url: String| Step {
+    let url = url.or_else(|| Some(configured.get("url")?.as_str()?.to_owned()));
+    let url = url.ok_or_else(services::agent::missing_connection_error)?;
+    let step = |outcome, url: String| InstallStep {
         what: format!("the cluster at {url}"),
         outcome,
     };
-    let holds = member.filter(|member| !member.is_over());
-    let kept = holds.map(|member| step("kept", member.urls()));
+    let valid_member = member.filter(|member| !member.is_expired());
+    let kept = valid_member.map(|member| step("kept", member.urls()));
     if kept.is_some() && !install.replace && check().is_ok() {
         return Ok(kept);
     }
@@ -347,8 +350,8 @@ async fn join(
 }
 
 /// An agent without a cluster starts with a token for the coordinator of its own machine, or not at all.
-fn check_belongs(is_member: bool, said: &Table) -> Result<(), Failure> {
-    if is_member || said.contains_key("token") {
+fn check_credentials(is_member: bool, configured: &Table) -> Result<(), Failure> {
+    if is_member || configured.contains_key("token") {
         return Ok(());
     }
     Err(Failure::usage("this node belongs to no cluster yet")
@@ -356,31 +359,31 @@ fn check_belongs(is_member: bool, said: &Table) -> Result<(), Failure> {
 }
 
 /// The name under which the node has joined, if its settings name another: coordinators refuse such an agent.
-pub fn joined_otherwise(member: Option<Arc<Membership>>, said: &Table) -> Option<String> {
-    let said = said.get("node")?.as_str()?;
-    member?.node().filter(|name| name != said)
+pub fn mismatched_name(member: Option<Arc<Membership>>, configured: &Table) -> Option<String> {
+    let configured = configured.get("node")?.as_str()?;
+    member?.node().filter(|name| name != configured)
 }
 
 /// Whether the service runs the installed program and starts at boot. False after an interrupted call, and after the
 /// program was replaced by hand.
-fn is_served() -> bool {
-    let told = show("--property=ActiveState,UnitFileState", AGENT);
-    let says = |line: &str| told.lines().any(|told| told == line);
-    says("ActiveState=active")
-        && says("UnitFileState=enabled")
-        && runs_installed(AGENT) == Some(true)
-        && !has_new_units()
+fn is_service_current() -> bool {
+    let output = systemctl_show("--property=ActiveState,UnitFileState", AGENT_UNIT);
+    let has_line = |line: &str| output.lines().any(|output| output == line);
+    has_line("ActiveState=active")
+        && has_line("UnitFileState=enabled")
+        && runs_installed_binary(AGENT_UNIT) == Some(true)
+        && !needs_daemon_reload()
 }
 
 /// Whether runs are still held by the launcher of an earlier version.
 pub fn has_old_watchdog() -> bool {
-    runs_installed(WATCHDOG) == Some(false)
+    runs_installed_binary(WATCHDOG_UNIT) == Some(false)
 }
 
 /// Whether a service runs the program that is there now; absent where it does not run.
-fn runs_installed(service: &str) -> Option<bool> {
-    let told = show("--property=MainPID", service);
-    let process = told.trim().strip_prefix("MainPID=")?;
+fn runs_installed_binary(service: &str) -> Option<bool> {
+    let output = systemctl_show("--property=MainPID", service);
+    let process = output.trim().strip_prefix("MainPID=")?;
     // One that was replaced since is "(deleted)".
     let program = fs::read_link(format!("/proc/{process}/exe")).ok()?;
     let root = Path::new("/");
@@ -392,49 +395,53 @@ fn runs_installed(service: &str) -> Option<bool> {
 }
 
 /// What systemd tells of a service.
-fn show(properties: &str, service: &str) -> String {
-    let mut asked = Command::new("systemctl");
-    let told = asked.args(["show", properties, service]).output();
-    told.map(|told| String::from_utf8_lossy(&told.stdout).into_owned())
+fn systemctl_show(properties: &str, service: &str) -> String {
+    let mut systemctl = Command::new("systemctl");
+    let output = systemctl.args(["show", properties, service]).output();
+    output
+        .map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
         .unwrap_or_default()
 }
 
 /// Whether systemd has yet to reload units, written by this call or by an interrupted one.
-fn has_new_units() -> bool {
-    let mut asked = Command::new("systemctl");
-    asked.args(["show", "--property=NeedDaemonReload"]);
-    let told = asked.args(UNITS.map(|(name, _)| name)).output();
-    told.is_ok_and(|told| String::from_utf8_lossy(&told.stdout).contains("NeedDaemonReload=yes"))
+fn needs_daemon_reload() -> bool {
+    let mut systemctl = Command::new("systemctl");
+    systemctl.args(["show", "--property=NeedDaemonReload"]);
+    let output = systemctl.args(UNITS.map(|(name, _)| name)).output();
+    output.is_ok_and(|output| {
+        String::from_utf8_lossy(&output.stdout).contains("NeedDaemonReload=yes")
+    })
 }
 
-fn start(is_dry_run: bool) -> Result<Step, Failure> {
+fn start(is_dry_run: bool) -> Result<InstallStep, Failure> {
     let calls: [&[&str]; 4] = [
         &["daemon-reload"],
-        &["enable", "--now", WATCHDOG],
-        &["enable", AGENT],
+        &["enable", "--now", WATCHDOG_UNIT],
+        &["enable", AGENT_UNIT],
         // The runs go on; the command returns once the new agent has adopted them.
-        &["restart", AGENT],
+        &["restart", AGENT_UNIT],
     ];
     let is_enabled = |unit: &&str| {
-        let mut asked = Command::new("systemctl");
-        let asked = asked.args(["is-enabled", "--quiet", unit]).status();
-        asked.is_ok_and(|ended| ended.success())
+        let mut systemctl = Command::new("systemctl");
+        let systemctl = systemctl.args(["is-enabled", "--quiet", unit]).status();
+        systemctl.is_ok_and(|status| status.success())
     };
     // daemon-reload makes containers lose devices that only a hook gave them, so it is left out where nothing changed.
-    let is_known = !is_dry_run && !has_new_units() && OWN.iter().all(is_enabled);
-    let calls = calls.iter().skip(if is_known { 3 } else { 0 });
+    let units_are_current =
+        !is_dry_run && !needs_daemon_reload() && MANAGED_UNITS.iter().all(is_enabled);
+    let calls = calls.iter().skip(if units_are_current { 3 } else { 0 });
     for call in calls.filter(|_| !is_dry_run) {
-        let ended = Command::new("systemctl").args(*call).status();
-        let ended =
-            ended.map_err(|error| Failure::error(format!("cannot call systemctl: {error}")))?;
-        if !ended.success() {
+        let status = Command::new("systemctl").args(*call).status();
+        let status =
+            status.map_err(|error| Failure::error(format!("cannot call systemctl: {error}")))?;
+        if !status.success() {
             let failure =
-                Failure::error(format!("systemctl {} ended with {ended}", call.join(" ")));
+                Failure::error(format!("systemctl {} ended with {status}", call.join(" ")));
             return Err(failure.hint("journalctl -u platform-agent -n 50"));
         }
     }
-    Ok(Step {
-        what: AGENT.to_owned(),
+    Ok(InstallStep {
+        what: AGENT_UNIT.to_owned(),
         outcome: "started",
     })
 }
@@ -444,16 +451,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_that_could_not_start_is_not_installed() {
-        let said: Table = "url = 'https://one:7477'".parse().unwrap();
-        insta::assert_snapshot!(check_belongs(false, &said).unwrap_err(), @r"
+    fn install_requires_membership_or_token() {
+        let configured: Table = "url = 'https://one:7477'".parse().unwrap();
+        insta::assert_snapshot!(check_credentials(false, &configured).unwrap_err(), @r"
         this node belongs to no cluster yet
           hint: platform agent install --url URL --join-file -
         ");
-        assert_eq!(check_belongs(true, &said), Ok(()));
-        let own: Table = "url = 'http://127.0.0.1:7477'\ntoken = 't'"
+        assert_eq!(check_credentials(true, &configured), Ok(()));
+        let with_token: Table = "url = 'http://127.0.0.1:7477'\ntoken = 't'"
             .parse()
             .unwrap();
-        assert_eq!(check_belongs(false, &own), Ok(()));
+        assert_eq!(check_credentials(false, &with_token), Ok(()));
     }
 }

@@ -11,21 +11,21 @@ use std::path::Path;
 
 /// Held as long as this lives.
 #[derive(Debug)]
-pub struct Lock {
+pub struct DataFolderLock {
     file: File,
-    _held: FileLock,
+    _guard: FileLock,
 }
 
 /// What the lock file says of its holder.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Holder {
+struct LockHolder {
     pid: u32,
     #[serde(default)]
     url: String,
 }
 
 /// Takes the data folder, or says who has it.
-pub fn take(folder: &Path) -> Result<Lock, Failure> {
+pub fn acquire(folder: &Path) -> Result<DataFolderLock, Failure> {
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -40,10 +40,10 @@ pub fn take(folder: &Path) -> Result<Lock, Failure> {
         .mode(0o600)
         .open(&path)
         .map_err(on_path("open", &path))?;
-    let Some(held) = FileLock::take_over(&file).map_err(on_path("lock", &path))? else {
+    let Some(guard) = FileLock::take_over(&file).map_err(on_path("lock", &path))? else {
         let mut text = String::new();
         let _ = file.read_to_string(&mut text);
-        let holder: Holder = serde_json::from_str(&text).unwrap_or_default();
+        let holder: LockHolder = serde_json::from_str(&text).unwrap_or_default();
         let message = format!(
             "{} is in use by another `platform up`, process {} at {}",
             folder.display(),
@@ -55,15 +55,19 @@ pub fn take(folder: &Path) -> Result<Lock, Failure> {
             holder.pid
         )));
     };
-    let mut lock = Lock { file, _held: held };
-    lock.say("starting").map_err(on_path("write", &path))?;
+    let mut lock = DataFolderLock {
+        file,
+        _guard: guard,
+    };
+    lock.record_holder("starting")
+        .map_err(on_path("write", &path))?;
     Ok(lock)
 }
 
-impl Lock {
+impl DataFolderLock {
     /// Writes who holds it, for whoever comes second.
-    pub fn say(&mut self, url: &str) -> std::io::Result<()> {
-        let holder = Holder {
+    pub fn record_holder(&mut self, url: &str) -> std::io::Result<()> {
+        let holder = LockHolder {
             pid: std::process::id(),
             url: url.to_owned(),
         };
@@ -78,19 +82,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_is_refused_and_told_who_the_first_is() {
+    fn second_lock_fails_and_identifies_holder() {
         let folder = tempfile::tempdir().unwrap();
-        let mut first = take(folder.path()).unwrap();
-        first.say("http://127.0.0.1:7477").unwrap();
-        let refused = take(folder.path()).unwrap_err();
+        let mut first = acquire(folder.path()).unwrap();
+        first.record_holder("http://127.0.0.1:7477").unwrap();
+        let error = acquire(folder.path()).unwrap_err();
         assert!(
-            refused.body.message.ends_with(&format!(
+            error.body.message.ends_with(&format!(
                 "process {} at http://127.0.0.1:7477",
                 std::process::id()
             )),
-            "{refused}"
+            "{error}"
         );
         drop(first);
-        assert!(take(folder.path()).is_ok());
+        assert!(acquire(folder.path()).is_ok());
     }
 }

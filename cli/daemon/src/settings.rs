@@ -12,7 +12,7 @@ use toml::{Table, Value};
 
 const SERVICES: [&str; 3] = ["agent", "coordinator", "gateway"];
 /// Flags that are about one call and not about the process.
-const NO_KEYS: [&str; 8] = [
+const CLI_ONLY_FLAGS: [&str; 8] = [
     "config",
     "join",
     "join-file",
@@ -23,13 +23,13 @@ const NO_KEYS: [&str; 8] = [
     "version",
 ];
 /// Flags with a value that may stand before the command.
-const BEFORE: [&str; 4] = ["--url", "--token", "--token-file", "--color"];
-const COLUMNS: usize = 100;
+const GLOBAL_VALUE_FLAGS: [&str; 4] = ["--url", "--token", "--token-file", "--color"];
+const COMMENT_WIDTH: usize = 100;
 
 /// The command line of a process that reads settings.
 #[derive(Debug, Parser)]
 #[command(name = "platform")]
-struct Started {
+struct ServiceCli {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
@@ -62,16 +62,16 @@ pub fn expand(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
     let Some((at, service)) = service(&arguments) else {
         return Ok(arguments);
     };
-    let Some(path) = file(&arguments[at + 1..]) else {
+    let Some(path) = config_path(&arguments[at + 1..]) else {
         return Ok(arguments);
     };
     let text = read_text(&path)?;
-    let flags = flags(service, &text).map_err(|failure| about(&path, failure))?;
+    let flags = flags(service, &text).map_err(|failure| with_path(&path, failure))?;
     arguments.splice(at + 1..at + 1, flags.into_iter().map(OsString::from));
     Ok(arguments)
 }
 
-fn about(path: &Path, mut failure: Failure) -> Failure {
+fn with_path(path: &Path, mut failure: Failure) -> Failure {
     failure.body.message = format!("{}: {}", path.display(), failure.body.message);
     failure
 }
@@ -80,7 +80,7 @@ fn about(path: &Path, mut failure: Failure) -> Failure {
 fn service(arguments: &[OsString]) -> Option<(usize, &'static str)> {
     let mut at = 1;
     while arguments.get(at)?.as_encoded_bytes().starts_with(b"-") {
-        at += if BEFORE.iter().any(|flag| arguments[at] == *flag) {
+        at += if GLOBAL_VALUE_FLAGS.iter().any(|flag| arguments[at] == *flag) {
             2
         } else {
             1
@@ -91,7 +91,7 @@ fn service(arguments: &[OsString]) -> Option<(usize, &'static str)> {
     Some((at, service))
 }
 
-fn file(arguments: &[OsString]) -> Option<PathBuf> {
+fn config_path(arguments: &[OsString]) -> Option<PathBuf> {
     arguments.iter().enumerate().find_map(|(at, argument)| {
         if argument == "--config" {
             return arguments.get(at + 1).map(PathBuf::from);
@@ -106,8 +106,8 @@ fn file(arguments: &[OsString]) -> Option<PathBuf> {
 /// # Errors
 ///
 /// It is no TOML, or has a key that the service does not know.
-pub fn said(service: &str, path: &Path, text: &str) -> Result<Table, Failure> {
-    table(service, text).map_err(|failure| about(path, failure))
+pub fn parse(service: &str, path: &Path, text: &str) -> Result<Table, Failure> {
+    table(service, text).map_err(|failure| with_path(path, failure))
 }
 
 fn table(service: &str, text: &str) -> Result<Table, Failure> {
@@ -157,7 +157,7 @@ fn flags(service: &str, text: &str) -> Result<Vec<String>, Failure> {
 
 /// The command of a service, with the flags of every command.
 fn command(name: &str) -> Command {
-    let mut all = Started::command();
+    let mut all = ServiceCli::command();
     all.build();
     let found = all.find_subcommand(name);
     found.cloned().unwrap_or_default()
@@ -166,7 +166,7 @@ fn command(name: &str) -> Command {
 fn keys(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|argument| {
         let name = argument.get_long().unwrap_or_default();
-        !name.is_empty() && !NO_KEYS.contains(&name)
+        !name.is_empty() && !CLI_ONLY_FLAGS.contains(&name)
     })
 }
 
@@ -175,16 +175,16 @@ fn key(argument: &Arg) -> String {
 }
 
 /// A settings file with these set, and every other key explained but those that are left out.
-pub fn template(service: &str, set: &Table, left_out: &[&str]) -> String {
+pub fn template(service: &str, values: &Table, omitted: &[&str]) -> String {
     let mut text = format!(
         "# Settings of `platform {service}`. Each is a flag of that command, and one given there counts before this file.\n"
     );
     let command = command(service);
-    let told = |argument: &&Arg| {
+    let is_included = |argument: &&Arg| {
         let key = key(argument);
-        set.contains_key(&key) || !left_out.contains(&key.as_str())
+        values.contains_key(&key) || !omitted.contains(&key.as_str())
     };
-    for argument in keys(&command).filter(told) {
+    for argument in keys(&command).filter(is_included) {
         let help = argument
             .get_help()
             .map(ToString::to_string)
@@ -192,7 +192,7 @@ pub fn template(service: &str, set: &Table, left_out: &[&str]) -> String {
         text.push('\n');
         text.push_str(&comment(&help));
         let key = key(argument);
-        let line = match set.get(&key) {
+        let line = match values.get(&key) {
             Some(value) => format!("{key} = {value}\n"),
             None => format!("# {key} = {}\n", example(argument)),
         };
@@ -209,8 +209,8 @@ fn example(argument: &Arg) -> String {
         .get_default_values()
         .first()
         .map(|value| value.to_string_lossy());
-    let named = argument.get_value_names().and_then(|names| names.first());
-    let text = default.unwrap_or_else(|| named.map_or("…", |name| name.as_str()).into());
+    let value_name = argument.get_value_names().and_then(|names| names.first());
+    let text = default.unwrap_or_else(|| value_name.map_or("…", |name| name.as_str()).into());
     Value::from(text.as_ref()).to_string()
 }
 
@@ -220,7 +220,7 @@ fn comment(text: &str) -> String {
     for word in text.split_whitespace() {
         if lines
             .last()
-            .is_some_and(|line| line.chars().count() + word.chars().count() >= COLUMNS)
+            .is_some_and(|line| line.chars().count() + word.chars().count() >= COMMENT_WIDTH)
         {
             lines.push(String::from("#"));
         }
@@ -233,7 +233,7 @@ fn comment(text: &str) -> String {
 }
 
 /// Whether these settings have this on.
-pub fn is_on(settings: &Table, key: &str) -> bool {
+pub fn is_enabled(settings: &Table, key: &str) -> bool {
     settings.get(key).and_then(Value::as_bool) == Some(true)
 }
 
@@ -243,7 +243,7 @@ pub fn is_on(settings: &Table, key: &str) -> bool {
 ///
 /// What it would say instead of starting.
 pub fn check(arguments: Vec<OsString>) -> Result<(), Failure> {
-    could_start(expand(arguments)?)
+    validate_arguments(expand(arguments)?)
 }
 
 /// Whether a service could be started with a settings file that says this.
@@ -255,32 +255,32 @@ pub fn check_text(service: &str, path: &Path, text: &str) -> Result<(), Failure>
     let start = ["platform".to_owned(), service.to_owned()];
     flags(service, text)
         .map(|flags| start.into_iter().chain(flags).map(OsString::from))
-        .and_then(|arguments| could_start(arguments.collect()))
-        .map_err(|failure| about(path, failure))
+        .and_then(|arguments| validate_arguments(arguments.collect()))
+        .map_err(|failure| with_path(path, failure))
 }
 
-fn could_start(arguments: Vec<OsString>) -> Result<(), Failure> {
-    let started = Started::try_parse_from(arguments).map_err(|error| {
+fn validate_arguments(arguments: Vec<OsString>) -> Result<(), Failure> {
+    let cli = ServiceCli::try_parse_from(arguments).map_err(|error| {
         // What follows is about the command line.
-        let said = error.to_string();
-        let said = said.split("\n\n").next().unwrap_or_default();
-        Failure::usage(said.trim_start_matches("error: "))
+        let message = error.to_string();
+        let message = message.split("\n\n").next().unwrap_or_default();
+        Failure::usage(message.trim_start_matches("error: "))
     })?;
     let printer = Printer::new(false, true, Colour::Never);
-    let global = started.global.with_token(&printer)?;
-    started.service.check(&global)
+    let global = cli.global.with_token(&printer)?;
+    cli.service.check(&global)
 }
 
 /// The program that this process was started from, also after another has taken its place on the disk.
-pub fn program(started_as: &OsStr) -> PathBuf {
-    let given = PathBuf::from(started_as);
+pub fn executable_path(argv0: &OsStr) -> PathBuf {
+    let given = PathBuf::from(argv0);
     if given.is_absolute() {
         return given;
     }
-    let own = std::env::current_exe().unwrap_or(given);
-    let text = own.to_string_lossy();
+    let executable = std::env::current_exe().unwrap_or(given);
+    let text = executable.to_string_lossy();
     text.strip_suffix(" (deleted)")
-        .map_or(own.clone(), PathBuf::from)
+        .map_or(executable.clone(), PathBuf::from)
 }
 
 #[cfg(test)]
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_stand_before_the_flags_that_are_given_so_that_those_count() {
+    fn command_line_flags_override_settings_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("agent.toml");
         let text = "pool = \"a100\"\ndevices = [\"8xT4\", \"2xL4\"]\nlog_format = \"json\"\n";
@@ -308,38 +308,42 @@ mod tests {
         );
         assert_eq!(expanded, words(&expected));
         check(words(&given)).unwrap();
-        for wrong in ["metrics = \"0.0.0.0:9400\"", "devices = \"8xA100-\""] {
-            std::fs::write(&path, wrong).unwrap();
-            assert!(check(words(&given)).is_err(), "{wrong}");
+        for invalid in ["metrics = \"0.0.0.0:9400\"", "devices = \"8xA100-\""] {
+            std::fs::write(&path, invalid).unwrap();
+            assert!(check(words(&given)).is_err(), "{invalid}");
         }
         std::fs::write(&path, text).unwrap();
-        let of_another = ["platform run agent", "--config x"].join(" ");
-        for other in [of_another.as_str(), "platform agent --pool x", "platform"] {
+        let other_command = ["platform run agent", "--config x"].join(" ");
+        for other in [
+            other_command.as_str(),
+            "platform agent --pool x",
+            "platform",
+        ] {
             assert_eq!(expand(words(other)).unwrap(), words(other));
         }
     }
 
     #[test]
-    fn what_the_command_does_not_know_is_refused_with_what_it_knows() {
-        let refused = |text: &str| flags("agent", text).unwrap_err().to_string();
-        let unknown = refused("pol = 1");
+    fn rejects_unknown_setting_and_lists_valid_keys() {
+        let error_for = |text: &str| flags("agent", text).unwrap_err().to_string();
+        let unknown = error_for("pol = 1");
         assert!(
             unknown.contains("`pol`") && unknown.contains("pool"),
             "{unknown}"
         );
-        assert!(refused("[pool]\na = 1").contains("`pool` is table"));
+        assert!(error_for("[pool]\na = 1").contains("`pool` is table"));
         assert!(
-            refused("pool = ").contains("TOML"),
+            error_for("pool = ").contains("TOML"),
             "{}",
-            refused("pool = ")
+            error_for("pool = ")
         );
         assert_eq!(flags("agent", "").unwrap(), [] as [String; 0]);
     }
 
     #[test]
-    fn settings_with_which_a_service_would_not_start_are_told_with_their_file() {
+    fn invalid_settings_error_includes_file_path() {
         let path = Path::new("/etc/its.toml");
-        for (service, wrong, words) in [
+        for (service, invalid, words) in [
             ("coordinator", "lisen = \"127.0.0.1:1\"", "`lisen`"),
             ("coordinator", "listen = \"here\"", "--listen"),
             ("coordinator", "database = \"mysql://x\"", "postgres://"),
@@ -348,19 +352,19 @@ mod tests {
             ("gateway", "url = \"http://127.0.0.1:1\"", "no token"),
             ("agent", "metrics = \"0.0.0.0:9400\"", "--metrics"),
         ] {
-            let told = check_text(service, path, wrong).unwrap_err().to_string();
-            assert!(told.starts_with("/etc/its.toml: "), "{told}");
-            assert!(told.contains(words), "{told}");
-            assert!(!told.contains("--help"), "{told}");
+            let message = check_text(service, path, invalid).unwrap_err().to_string();
+            assert!(message.starts_with("/etc/its.toml: "), "{message}");
+            assert!(message.contains(words), "{message}");
+            assert!(!message.contains("--help"), "{message}");
         }
         for service in SERVICES {
-            let right = "log = \"info\"\nurl = \"http://127.0.0.1:1\"\ntoken = \"t\"";
-            check_text(service, path, right).unwrap();
+            let valid = "log = \"info\"\nurl = \"http://127.0.0.1:1\"\ntoken = \"t\"";
+            check_text(service, path, valid).unwrap();
         }
     }
 
     #[test]
-    fn every_setting_is_explained_and_its_example_is_one_that_is_taken() {
+    fn template_has_a_parsable_example_for_every_setting() {
         for service in SERVICES {
             let text = template(service, &Table::new(), &[]);
             let examples: Vec<&str> = text
@@ -372,12 +376,15 @@ mod tests {
                 })
                 .collect();
             assert_eq!(examples.len(), keys(&command(service)).count(), "{text}");
-            let taken = flags(service, &examples.join("\n")).unwrap();
-            assert_eq!(taken.len(), examples.len());
+            let parsed = flags(service, &examples.join("\n")).unwrap();
+            assert_eq!(parsed.len(), examples.len());
         }
-        let set = "mps = true\nnode = 'rig \"7\"'\ndevices = ['8xT4', '2xL4']\ndata = '/srv'";
-        let set: Table = set.parse().unwrap();
-        let text = template("agent", &set, &["data"]);
-        assert_eq!(said("agent", Path::new("agent.toml"), &text).unwrap(), set);
+        let values = "mps = true\nnode = 'rig \"7\"'\ndevices = ['8xT4', '2xL4']\ndata = '/srv'";
+        let values: Table = values.parse().unwrap();
+        let text = template("agent", &values, &["data"]);
+        assert_eq!(
+            parse("agent", Path::new("agent.toml"), &text).unwrap(),
+            values
+        );
     }
 }

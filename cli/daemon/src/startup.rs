@@ -1,7 +1,7 @@
 //! Start-up steps that the services share: option checks, logging, metrics and signal handling.
 
-use crate::args::{LogFormat, Logging, Node, Service};
-use agent::{AgentConfig, MetricsEndpoint, Standing};
+use crate::args::{LogFormat, LoggingArgs, NodeArgs, Service};
+use agent::{AgentAuth, AgentConfig, MetricsEndpoint};
 use agent_runtime::binds::Binds;
 use agent_telemetry::DeviceSource;
 use cli_client::{Global, config};
@@ -34,11 +34,11 @@ impl Service {
         };
         log_filter(&logging.log)?;
         match self {
-            Self::Coordinator(args) => database(args.database.as_deref()).map(drop),
+            Self::Coordinator(args) => parse_database(args.database.as_deref()).map(drop),
             Self::Agent(args) => args.node.check(),
             Self::Gateway(args) => {
                 gateway::check_address(args.listen, args.certificate.is_some())
-                    .map_err(gateway_not_started)?;
+                    .map_err(gateway_error)?;
                 global.endpoint().map(drop)
             }
         }
@@ -54,7 +54,7 @@ fn log_filter(text: &str) -> Result<EnvFilter, Failure> {
 }
 
 /// Starts logging to standard error.
-pub(crate) fn log(printer: &Printer, logging: &Logging) -> Result<(), Failure> {
+pub(crate) fn init_logging(printer: &Printer, logging: &LoggingArgs) -> Result<(), Failure> {
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(log_filter(&logging.log)?)
         .with_writer(std::io::stderr)
@@ -66,7 +66,7 @@ pub(crate) fn log(printer: &Printer, logging: &Logging) -> Result<(), Failure> {
     started.map_err(|error| Failure::error(format!("cannot start logging: {error}")))
 }
 
-impl Node {
+impl NodeArgs {
     /// Refuses what cannot be true of a node.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         if let Some(address) = self.metrics {
@@ -76,7 +76,7 @@ impl Node {
     }
 
     fn device_source(&self) -> Result<DeviceSource, Failure> {
-        devices(&self.devices, self.simulated_readings.clone())
+        parse_devices(&self.devices, self.simulated_readings.clone())
     }
 
     pub(crate) fn pool(&self) -> &str {
@@ -84,19 +84,19 @@ impl Node {
     }
 
     /// How its agent is to run, for a coordinator at `url`.
-    pub(crate) fn agent(
+    pub(crate) fn agent_config(
         &self,
         url: &str,
-        standing: impl Into<Standing>,
+        credentials: impl Into<AgentAuth>,
         data: &Path,
     ) -> Result<AgentConfig, Failure> {
-        let standing: Standing = standing.into();
-        let joined_as = match &standing {
-            Standing::Certificate(member) => member.node(),
-            Standing::Token(_) => None,
+        let credentials: AgentAuth = credentials.into();
+        let joined_as = match &credentials {
+            AgentAuth::Certificate(member) => member.node(),
+            AgentAuth::Token(_) => None,
         };
         let name = self.node.clone().or(joined_as).unwrap_or_else(host_name);
-        let mut config = AgentConfig::new(url, standing, name, data).map_err(|error| {
+        let mut config = AgentConfig::new(url, credentials, name, data).map_err(|error| {
             Failure::error(format!("cannot find this program's own file: {error}"))
         })?;
         config.pool = self.pool().to_owned();
@@ -107,15 +107,15 @@ impl Node {
         config.confined = !self.unconfined;
         config.mps = self.mps;
         config.binds = Binds {
-            shown: self.bind.clone(),
+            mounts: self.bind.clone(),
             private: [Ok(data.to_owned()), config::home()]
                 .into_iter()
-                .filter_map(|own| std::path::absolute(own.ok()?).ok())
+                .filter_map(|folder| std::path::absolute(folder.ok()?).ok())
                 .collect(),
         };
         config.metrics = self.metrics.map(|address| MetricsEndpoint {
             address,
-            process: counted,
+            process: render_metrics,
         });
         Ok(config)
     }
@@ -124,7 +124,7 @@ impl Node {
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
 
 /// What this process has counted, as text of Prometheus.
-fn counted() -> String {
+fn render_metrics() -> String {
     RECORDER
         .get()
         .map(PrometheusHandle::render)
@@ -132,7 +132,7 @@ fn counted() -> String {
 }
 
 /// Records metrics for `GET /metrics`, once in a process.
-pub(crate) fn metrics() -> Result<PrometheusHandle, Failure> {
+pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
     let handle = PrometheusBuilder::new()
         .install_recorder()
         .map_err(|error| Failure::error(format!("cannot record metrics: {error}")))?;
@@ -140,9 +140,9 @@ pub(crate) fn metrics() -> Result<PrometheusHandle, Failure> {
     let upkeep = handle.clone();
     tokio::spawn(async move {
         // Keeps histograms from growing between two scrapes.
-        let mut every = tokio::time::interval(Duration::from_secs(5));
+        let mut interval = tokio::time::interval(Duration::from_secs(5));
         loop {
-            every.tick().await;
+            interval.tick().await;
             upkeep.run_upkeep();
         }
     });
@@ -151,12 +151,12 @@ pub(crate) fn metrics() -> Result<PrometheusHandle, Failure> {
 
 /// Ends when the process is asked to stop; a second time ends the process at once.
 pub(crate) fn stop_on_signal() -> Result<CancellationToken, Failure> {
-    let cannot =
+    let signal_error =
         |error: std::io::Error| Failure::error(format!("cannot listen for signals: {error}"));
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(cannot)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(signal_error)?;
     let shutdown = CancellationToken::new();
-    let asked = shutdown.clone();
+    let trigger = shutdown.clone();
     tokio::spawn(async move {
         for first in [true, false] {
             tokio::select! {
@@ -167,21 +167,21 @@ pub(crate) fn stop_on_signal() -> Result<CancellationToken, Failure> {
                 // Everything acknowledged is on disk: a hard end loses nothing.
                 std::process::exit(130);
             }
-            asked.cancel();
+            trigger.cancel();
         }
     });
     Ok(shutdown)
 }
 
 /// Devices as they stand on the command line; all of it or nothing.
-fn devices(asked: &[String], readings: Option<PathBuf>) -> Result<DeviceSource, Failure> {
-    if asked.is_empty() {
+fn parse_devices(specs: &[String], readings: Option<PathBuf>) -> Result<DeviceSource, Failure> {
+    if specs.is_empty() {
         return Ok(DeviceSource::Auto);
     }
-    if asked.len() == 1 && asked[0] == "none" {
+    if specs.len() == 1 && specs[0] == "none" {
         return Ok(DeviceSource::None);
     }
-    asked
+    specs
         .iter()
         .map(|text| {
             text.parse().map_err(|error| {
@@ -199,7 +199,7 @@ fn host_name() -> String {
         .nodename()
         .to_string_lossy()
         .to_lowercase();
-    let plain: String = host
+    let sanitised: String = host
         .chars()
         .map(|c| {
             if c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.' {
@@ -209,29 +209,29 @@ fn host_name() -> String {
             }
         })
         .collect();
-    let plain = plain.trim_matches(['-', '.', '_']).to_owned();
-    if plain.is_empty() {
+    let sanitised = sanitised.trim_matches(['-', '.', '_']).to_owned();
+    if sanitised.is_empty() {
         "local".to_owned()
     } else {
-        plain
+        sanitised
     }
 }
 
 /// Who the local administrator's token speaks for.
 pub(crate) fn local_user() -> String {
-    let named = ["USER", "LOGNAME"]
+    let user = ["USER", "LOGNAME"]
         .iter()
         .find_map(|name| std::env::var(name).ok())
         .unwrap_or_default();
-    let plain: String = named
+    let sanitised: String = user
         .to_lowercase()
         .chars()
         .filter(|c| c.is_ascii_alphanumeric() || *c == '-' || *c == '_' || *c == '.')
         .collect();
-    if plain.is_empty() {
+    if sanitised.is_empty() {
         "local".to_owned()
     } else {
-        plain
+        sanitised
     }
 }
 
@@ -251,7 +251,7 @@ pub(crate) fn check_loopback(flag: &str, listen: SocketAddr) -> Result<(), Failu
 }
 
 /// Why a coordinator did not start, with what to do.
-pub(crate) fn not_started(error: coordinator::CoordinatorError) -> Failure {
+pub(crate) fn coordinator_error(error: coordinator::CoordinatorError) -> Failure {
     let in_use = matches!(&error, coordinator::CoordinatorError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
     let failure = Failure::error(error.to_string());
     if in_use {
@@ -262,14 +262,14 @@ pub(crate) fn not_started(error: coordinator::CoordinatorError) -> Failure {
 }
 
 /// The database with this URL, if one is named.
-pub(crate) fn database(url: Option<&str>) -> Result<Option<Database>, Failure> {
+pub(crate) fn parse_database(url: Option<&str>) -> Result<Option<Database>, Failure> {
     url.map(Database::postgres)
         .transpose()
         .map_err(|error| Failure::usage(error.to_string()))
 }
 
 /// What to show callers who trust it by themselves, if files are named.
-pub(crate) fn certificate(
+pub(crate) fn load_certificate(
     chain: Option<&Path>,
     key: Option<&Path>,
 ) -> Result<Option<Certificate>, Failure> {
@@ -284,10 +284,10 @@ pub(crate) fn certificate(
 }
 
 /// Why a gateway did not start, with what to do.
-pub(crate) fn gateway_not_started(error: GatewayError) -> Failure {
-    let is_taken = matches!(&error, GatewayError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
+pub(crate) fn gateway_error(error: GatewayError) -> Failure {
+    let in_use = matches!(&error, GatewayError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
     let failure = Failure::error(format!("the gateway cannot start: {error}"));
-    if is_taken {
+    if in_use {
         failure.hint("another program has this port; choose another (0: any free one)")
     } else {
         failure
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_listens_beyond_loopback() {
+    fn rejects_non_loopback_address() {
         assert_eq!(
             check_loopback("--listen", "127.0.0.1:0".parse().unwrap()),
             Ok(())
@@ -316,17 +316,17 @@ mod tests {
     }
 
     #[test]
-    fn devices_are_simulated_only_when_asked_for() {
-        assert_eq!(devices(&[], None).unwrap(), DeviceSource::Auto);
+    fn simulates_devices_only_on_request() {
+        assert_eq!(parse_devices(&[], None).unwrap(), DeviceSource::Auto);
         assert_eq!(
-            devices(&["none".to_owned()], None).unwrap(),
+            parse_devices(&["none".to_owned()], None).unwrap(),
             DeviceSource::None
         );
         assert!(
-            matches!(devices(&["8xA100-80G".to_owned(), "2xT4".to_owned()], None).unwrap(), DeviceSource::Simulated { groups, .. } if groups.len() == 2)
+            matches!(parse_devices(&["8xA100-80G".to_owned(), "2xT4".to_owned()], None).unwrap(), DeviceSource::Simulated { groups, .. } if groups.len() == 2)
         );
         assert_eq!(
-            devices(&["A100".to_owned()], None).unwrap_err().exit,
+            parse_devices(&["A100".to_owned()], None).unwrap_err().exit,
             cli_output::failure::exit::USAGE
         );
     }

@@ -15,10 +15,10 @@ use cli_client::TYPED_TOKEN;
 use cli_output::failure::Failure;
 
 /// Interval of watchdog notifications; the units allow a minute without one.
-pub const ALIVE_EVERY: Duration = Duration::from_secs(5);
+pub const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Notifies that the process is ready, the first time, and afterwards that it is alive.
-pub fn alive() {
+pub fn notify_alive() {
     static IS_READY: AtomicBool = AtomicBool::new(false);
     let state = match IS_READY.swap(true, Ordering::Relaxed) {
         false => NotifyState::Ready,
@@ -29,70 +29,72 @@ pub fn alive() {
 }
 
 /// Notifies for as long as `lives` returns: if it hangs, the service manager restarts the process.
-pub async fn stay_alive(lives: impl Fn()) {
-    let mut every = tokio::time::interval(ALIVE_EVERY);
+pub async fn run_watchdog(health_check: impl Fn()) {
+    let mut interval = tokio::time::interval(WATCHDOG_INTERVAL);
     loop {
-        every.tick().await;
-        lives();
-        alive();
+        interval.tick().await;
+        health_check();
+        notify_alive();
     }
 }
 
 /// Restarts this process as SIGHUP does.
-pub fn start_anew() {
+pub fn request_restart() {
     // A process may always signal itself.
     let _ = kill_process(getpid(), Signal::HUP);
 }
 
 /// Drops the arguments that work only once: join tokens are used up, and standard input has been read.
-fn without_what_is_done(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let mut kept = Vec::new();
+fn strip_single_use_args(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut retained = Vec::new();
     let mut arguments = arguments.peekable();
     while let Some(argument) = arguments.next() {
-        let typed = OsStr::new("-");
+        let stdin_marker = OsStr::new("-");
         if argument == "--join" || argument == "--join-file" {
             // Its value goes with it.
             arguments.next();
-        } else if argument == "--token-file" && arguments.peek().is_some_and(|next| next == typed) {
+        } else if argument == "--token-file"
+            && arguments.peek().is_some_and(|next| next == stdin_marker)
+        {
             arguments.next();
         } else if argument != "--token-file=-"
             && ![&b"--join="[..], b"--join-file="]
                 .iter()
                 .any(|flag| argument.as_encoded_bytes().starts_with(flag))
         {
-            kept.push(argument);
+            retained.push(argument);
         }
     }
-    kept
+    retained
 }
 
 /// Restarts the process in place on SIGHUP, if it could start with its settings as they are now.
 #[derive(Debug, Clone)]
 pub struct Reload {
     arguments: Vec<OsString>,
-    asked: CancellationToken,
+    requested: CancellationToken,
 }
 
 impl Reload {
     /// From now on; `stops` is cancelled when it is asked for.
-    pub fn on_hangup(stops: CancellationToken) -> Result<Self, Failure> {
+    pub fn on_hangup(shutdown: CancellationToken) -> Result<Self, Failure> {
         let mut hangup = signal(SignalKind::hangup())
             .map_err(|error| Failure::error(format!("cannot listen for signals: {error}")))?;
         let reload = Self {
-            arguments: without_what_is_done(std::env::args_os()),
-            asked: CancellationToken::new(),
+            arguments: strip_single_use_args(std::env::args_os()),
+            requested: CancellationToken::new(),
         };
-        let (arguments, asked) = (reload.arguments.clone(), reload.asked.clone());
+        let (arguments, requested) = (reload.arguments.clone(), reload.requested.clone());
         tokio::spawn(async move {
             while hangup.recv().await.is_some() {
                 match settings::check(arguments.clone()) {
                     Ok(()) => {
-                        asked.cancel();
-                        stops.cancel();
+                        requested.cancel();
+                        shutdown.cancel();
                         return;
                     }
-                    Err(why) => {
-                        eprintln!("error: not started anew, for the settings are wrong: {why}")
+                    Err(reason) => {
+                        eprintln!("error: not started anew, for the settings are wrong: {reason}")
                     }
                 }
             }
@@ -102,14 +104,14 @@ impl Reload {
 
     /// Becomes a new process with the same number, if that was asked for. Settings that a service manager has handed over
     /// come from there alone: then it ends, and is started anew with those of now.
-    pub fn begin(&self) -> Result<(), Failure> {
-        if !self.asked.is_cancelled() || std::env::var_os("CREDENTIALS_DIRECTORY").is_some() {
+    pub fn exec_if_requested(&self) -> Result<(), Failure> {
+        if !self.requested.is_cancelled() || std::env::var_os("CREDENTIALS_DIRECTORY").is_some() {
             return Ok(());
         }
-        let program = settings::program(&self.arguments[0]);
+        let program = settings::executable_path(&self.arguments[0]);
         let token = TYPED_TOKEN.get().map(|token| ("PLATFORM_TOKEN", token));
-        let mut anew = Command::new(&program);
-        let error = anew.args(&self.arguments[1..]).envs(token).exec();
+        let mut command = Command::new(&program);
+        let error = command.args(&self.arguments[1..]).envs(token).exec();
         Err(Failure::error(format!(
             "cannot start {} anew: {error}",
             program.display()
@@ -122,13 +124,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_starts_anew_without_a_token_that_is_used_up_or_was_typed() {
-        let kept = |flags: &str| {
+    fn restart_drops_join_and_stdin_token_arguments() {
+        let retained = |flags: &str| {
             let given = format!("platform agent --url https://one:7477 {flags} --node node-7");
-            let kept = without_what_is_done(given.split(' ').map(OsString::from));
-            kept.join(OsStr::new(" ")).into_string().unwrap()
+            let retained = strip_single_use_args(given.split(' ').map(OsString::from));
+            retained.join(OsStr::new(" ")).into_string().unwrap()
         };
-        for done in [
+        for single_use in [
             "--join plj_1.2",
             "--join=plj_1.2",
             "--join-file -",
@@ -137,10 +139,10 @@ mod tests {
             "--token-file=-",
         ] {
             let expected = "platform agent --url https://one:7477 --node node-7";
-            assert_eq!(kept(done), expected, "{done}");
+            assert_eq!(retained(single_use), expected, "{single_use}");
         }
-        for lasting in ["--token-file agent.token", "--token-file=agent.token"] {
-            assert!(kept(lasting).contains(lasting));
+        for reusable in ["--token-file agent.token", "--token-file=agent.token"] {
+            assert!(retained(reusable).contains(reusable));
         }
     }
 }

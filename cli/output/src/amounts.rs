@@ -13,11 +13,11 @@ pub fn money_figure(micro: u64) -> String {
         return format!("{}.{:02}", cents / 100, cents % 100);
     }
     let text = format!("0.{micro:06}");
-    let kept = text.trim_end_matches('0');
-    if kept.len() < 4 {
-        format!("{kept:0<4}")
+    let trimmed = text.trim_end_matches('0');
+    if trimmed.len() < 4 {
+        format!("{trimmed:0<4}")
     } else {
-        kept.to_owned()
+        trimmed.to_owned()
     }
 }
 
@@ -83,8 +83,8 @@ fn scaled(bytes: u64, unit: u64, name: &str) -> String {
 }
 
 /// A number with its noun in the singular or plural: `1 file`, `2 files`.
-pub fn count(number: u64, one: &str, several: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { several })
+pub fn count(number: u64, singular: &str, plural: &str) -> String {
+    format!("{number} {}", if number == 1 { singular } else { plural })
 }
 
 /// Thousandths, without idle zeros: `1.5`, `8`.
@@ -131,7 +131,7 @@ pub fn metric(value: f64) -> String {
 }
 
 /// A moment to the second, in UTC as it is typed; `-` for what was there from the beginning.
-pub fn moment(us: u64) -> String {
+pub fn utc_timestamp(us: u64) -> String {
     let time = i64::try_from(us)
         .ok()
         .filter(|us| *us > 0)
@@ -152,8 +152,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn money_never_rounds_something_to_nothing() {
-        let shown: Vec<String> = [
+    fn nonzero_money_never_rounds_to_zero() {
+        let formatted: Vec<String> = [
             0,
             1,
             310,
@@ -167,7 +167,7 @@ mod tests {
         .map(money_figure)
         .to_vec();
         assert_eq!(
-            shown,
+            formatted,
             [
                 "0.00",
                 "0.000001",
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_bytes_and_shares_keep_their_meaning() {
+    fn formats_memory_bytes_shares_and_gpu_hours() {
         assert_eq!(
             [memory(81920), memory(512), memory(1536), memory(40_000)],
             ["80 GiB", "512 MiB", "1536 MiB", "39.0 GiB"]
@@ -203,8 +203,8 @@ mod tests {
     }
 
     #[test]
-    fn metrics_are_short_and_say_nan_and_infinity() {
-        let shown: Vec<String> = [
+    fn formats_metrics_including_nan_and_infinity() {
+        let formatted: Vec<String> = [
             0.91,
             0.0,
             1.0,
@@ -218,7 +218,7 @@ mod tests {
         .map(metric)
         .to_vec();
         assert_eq!(
-            shown,
+            formatted,
             [
                 "0.91",
                 "0",

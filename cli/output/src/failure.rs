@@ -145,10 +145,10 @@ impl std::error::Error for Failure {}
 
 /// An I/O error with the path it is about; `io::Error` alone never says which file.
 pub fn on_path<'a>(
-    verb: &'a str,
+    operation: &'a str,
     path: &'a std::path::Path,
 ) -> impl FnOnce(std::io::Error) -> Failure + 'a {
-    move |error| Failure::error(format!("cannot {verb} {}: {error}", path.display()))
+    move |error| Failure::error(format!("cannot {operation} {}: {error}", path.display()))
 }
 
 /// The text of a file that somebody wrote, in any encoding that can be told.
@@ -158,9 +158,9 @@ pub fn read_text(path: &std::path::Path) -> Result<String, Failure> {
 }
 
 /// A text that cannot be read, with what it is.
-pub fn not_text(what: &str) -> impl FnOnce(agent_host::text::NotText) -> Failure {
-    let what = what.to_owned();
-    move |error| Failure::usage(format!("{what}: {error}")).hint("save it as UTF-8")
+pub fn not_text(source: &str) -> impl FnOnce(agent_host::text::DecodeError) -> Failure {
+    let source = source.to_owned();
+    move |error| Failure::usage(format!("{source}: {error}")).hint("save it as UTF-8")
 }
 
 /// What every client command answers with: the code to exit with.
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_reads_message_then_allowed_then_hint() {
+    fn displays_message_then_allowed_then_hint() {
         let failure = Failure::usage("no pool \"gpu\"")
             .allowed("default, big")
             .hint("platform pools list");
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn each_server_code_has_the_documented_exit_code() {
+    fn maps_server_codes_to_documented_exit_codes() {
         let exits: Vec<u8> = [
             "invalid",
             "unauthenticated",

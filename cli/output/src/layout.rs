@@ -5,7 +5,7 @@ use unicode_width::UnicodeWidthStr;
 /// Spaces between columns.
 pub const GAP: u16 = 2;
 /// Rank of a column that is never hidden.
-pub const KEY: usize = 0;
+pub const KEY_RANK: usize = 0;
 /// Cells up to this width stay on one line: `0.25 EUR` and `2026-11-23 08:00:00 UTC` are single values.
 const MAX_UNWRAPPED_WIDTH: usize = 23;
 
@@ -47,7 +47,7 @@ pub fn widths(columns: &[Column], terminal: usize) -> Vec<Option<usize>> {
         let column = &columns[index];
         // The first column identifies the row and may draw a tree, so it wraps only as a last resort.
         let width = if index == 0 { column.max } else { column.min };
-        if column.rank == KEY || width + gap <= free {
+        if column.rank == KEY_RANK || width + gap <= free {
             widths[index] = Some(width.min(free.saturating_sub(gap)));
             free = free.saturating_sub(width + gap);
         }

@@ -10,7 +10,7 @@ pub fn rendered(markdown: &str, paint: Paint) -> String {
         return markdown.to_owned();
     };
     let blocks = markdown.split("\n\n");
-    let blocks: Vec<String> = blocks.map(|one| block(one, width, paint)).collect();
+    let blocks: Vec<String> = blocks.map(|source| block(source, width, paint)).collect();
     blocks.join("\n")
 }
 
@@ -20,20 +20,20 @@ fn block(markdown: &str, width: usize, paint: Paint) -> String {
         let heading = lines.next().unwrap_or_default();
         // The second line of a table gives only the alignment.
         let rows = lines.skip(1);
-        let rows = rows.map(|row| row.into_iter().map(unescaped).collect());
+        let rows = rows.map(|row| row.into_iter().map(unescape).collect());
         return table(&heading, rows.collect(), paint);
     }
     let mut text = String::new();
     for line in markdown.lines() {
         if line.starts_with('#') {
-            for part in wrap(&unescaped(line.trim_start_matches(['#', ' '])), width) {
+            for part in wrap(&unescape(line.trim_start_matches(['#', ' '])), width) {
                 text += &(paint.bold(part) + "\n");
             }
         } else if let Some(item) = line.strip_prefix("- ") {
-            let item = unescaped(item);
+            let item = unescape(item);
             text += &format!("• {}\n", wrap(&item, width.saturating_sub(2)).join("\n  "));
         } else {
-            text += &(wrap(&unescaped(line), width).join("\n") + "\n");
+            text += &(wrap(&unescape(line), width).join("\n") + "\n");
         }
     }
     text
@@ -43,13 +43,13 @@ fn cells(line: &str) -> Vec<&str> {
     line.trim_matches('|').split('|').map(str::trim).collect()
 }
 
-fn unescaped(markdown: &str) -> String {
+fn unescape(markdown: &str) -> String {
     let mut text = String::new();
-    let mut letters = markdown.chars();
-    while let Some(letter) = letters.next() {
-        text.push(match letter {
-            '\\' => letters.next().unwrap_or(letter),
-            _ => letter,
+    let mut chars = markdown.chars();
+    while let Some(ch) = chars.next() {
+        text.push(match ch {
+            '\\' => chars.next().unwrap_or(ch),
+            _ => ch,
         });
     }
     text
@@ -72,7 +72,7 @@ mod tests {
 ";
 
     #[test]
-    fn a_terminal_gets_wrapped_text_without_markup() {
+    fn renders_wrapped_plain_text_on_terminal() {
         let paint = Paint {
             on: false,
             columns: Some(40),
@@ -92,7 +92,7 @@ WEEK      USERS
     }
 
     #[test]
-    fn a_pipe_gets_the_markdown() {
+    fn leaves_markdown_unchanged_when_piped() {
         assert_eq!(rendered(REPORT, Paint::default()), REPORT);
     }
 }

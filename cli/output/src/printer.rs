@@ -5,7 +5,7 @@
 use crate::failure::{Failure, Outcome, exit};
 use crate::{Colour, Paint, amounts, escapes, tables};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use platform_proto::http::{FromBooks, MissingRecords};
+use platform_proto::http::{MissingRecords, ReportWithGaps};
 use serde::Serialize;
 use std::io::{IsTerminal, Write};
 
@@ -99,21 +99,21 @@ impl Printer {
     /// A report from the books, with a warning where they are not whole.
     pub fn report<T: Serialize>(
         &self,
-        books: &FromBooks<T>,
+        response: &ReportWithGaps<T>,
         text: impl FnOnce(Paint) -> String,
     ) -> Result<(), Failure> {
-        self.result(books, text)?;
+        self.result(response, text)?;
         // JSON says it itself.
         if !self.json {
-            self.missing(books.missing.as_ref());
+            self.warn_missing(response.missing.as_ref());
         }
         Ok(())
     }
 
     /// Warns that what was printed is not whole.
-    pub fn missing(&self, missing: Option<&MissingRecords>) {
+    pub fn warn_missing(&self, missing: Option<&MissingRecords>) {
         if let Some(missing) = missing {
-            self.say(&missing_text(missing, self.err));
+            self.stderr_line(&missing_records_warning(missing, self.err));
         }
     }
 
@@ -137,7 +137,7 @@ impl Printer {
     /// Something said beside the result.
     pub fn note(&self, text: &str) {
         if !self.quiet && !self.json {
-            self.say(text);
+            self.stderr_line(text);
         }
     }
 
@@ -146,20 +146,20 @@ impl Printer {
         if self.json {
             let body = serde_json::to_string(&failure.body)
                 .unwrap_or_else(|_| failure.body.message.clone());
-            self.say(&body);
+            self.stderr_line(&body);
         } else {
-            self.say(&failure_text(failure, self.err));
+            self.stderr_line(&failure_text(failure, self.err));
         }
     }
 
     /// Something said on standard error whatever the flags.
-    pub fn say(&self, text: &str) {
+    pub fn stderr_line(&self, text: &str) {
         // Nobody is left to tell when standard error is gone.
         let _ = writeln!(std::io::stderr().lock(), "{}", text.trim_end_matches('\n'));
     }
 
     /// What belongs beside the result, as it is.
-    pub fn bytes_beside(&self, bytes: &[u8]) {
+    pub fn stderr_bytes(&self, bytes: &[u8]) {
         let _ = std::io::stderr().lock().write_all(bytes);
     }
 
@@ -181,12 +181,12 @@ impl Printer {
     }
 
     /// A bar of bytes; hidden where nothing can move.
-    pub fn byte_bar(&self, total_bytes: u64, what: &str) -> ProgressBar {
+    pub fn byte_bar(&self, total_bytes: u64, label: &str) -> ProgressBar {
         let bar = self.bar(
             total_bytes,
             "{msg} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec}",
         );
-        bar.set_message(what.to_owned());
+        bar.set_message(label.to_owned());
         bar
     }
 
@@ -215,12 +215,12 @@ pub fn failure_text(failure: &Failure, paint: Paint) -> String {
         text.push_str(&format!("\n  {} {hint}", paint.bold("hint:")));
     }
     // Words that came from a server or a file must not steer the terminal.
-    let mut strip = escapes::Strip::new(paint.on);
+    let mut strip = escapes::EscapeFilter::new(paint.on);
     String::from_utf8_lossy(&strip.push(text.as_bytes())).into_owned()
 }
 
 /// `warning: …`, `  hint: …`.
-fn missing_text(missing: &MissingRecords, paint: Paint) -> String {
+fn missing_records_warning(missing: &MissingRecords, paint: Paint) -> String {
     let since = match missing.since_us {
         0 => "the beginning".to_owned(),
         since_us => amounts::utc(since_us),
@@ -253,17 +253,17 @@ mod tests {
             until_us: 1_795_428_000_000_000,
             other_coordinators: true,
         };
-        insta::assert_snapshot!(missing_text(&missing, Paint::default()));
+        insta::assert_snapshot!(missing_records_warning(&missing, Paint::default()));
         let lost = MissingRecords {
             since_us: 1_795_000_000_000_000,
             other_coordinators: false,
             ..missing
         };
-        insta::assert_snapshot!(missing_text(&lost, Paint::default()));
+        insta::assert_snapshot!(missing_records_warning(&lost, Paint::default()));
     }
 
     #[test]
-    fn an_error_is_printed_with_what_is_allowed_and_what_to_do() {
+    fn error_includes_allowed_values_and_hint() {
         let failure = Failure::usage("tag team is missing")
             .allowed("nlp, vision")
             .hint("--tag team=nlp");
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_cannot_steer_the_terminal() {
+    fn error_text_strips_escape_sequences() {
         let failure = Failure::error("bad\x1b]0;title\x07 \x1b[2Jname");
         assert_eq!(failure_text(&failure, Paint::default()), "error: bad name");
     }

@@ -10,7 +10,7 @@ pub enum Cell {
     /// Stays text.
     Text(String),
     /// A whole number.
-    Whole(u64),
+    Integer(u64),
     /// A number in millionths.
     Micro(u64),
 }
@@ -37,7 +37,7 @@ impl Sheet {
 pub fn csv(sheet: &Sheet) -> String {
     sheet.lines(",", |cell| match cell {
         Cell::Text(text) => csv_cell(text),
-        Cell::Whole(number) => number.to_string(),
+        Cell::Integer(number) => number.to_string(),
         Cell::Micro(micro) => exact_amount(*micro),
     })
 }
@@ -47,7 +47,7 @@ pub fn csv(sheet: &Sheet) -> String {
 pub fn spreadsheet(sheet: &Sheet) -> Vec<u8> {
     let text = sheet.lines("\t", |cell| match cell {
         Cell::Text(text) => text_cell(text),
-        Cell::Whole(number) => number.to_string(),
+        Cell::Integer(number) => number.to_string(),
         Cell::Micro(micro) => format!("={micro}/1000000"),
     });
     "\u{feff}"
@@ -59,7 +59,7 @@ pub fn spreadsheet(sheet: &Sheet) -> Vec<u8> {
 
 fn text_cell(text: &str) -> String {
     // Else `2026-11` becomes a date and the cost centre `0042` a number. None of these characters can end the quotes.
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-./:".contains(letter);
+    let is_plain = |ch: char| ch.is_ascii_alphanumeric() || "-./:".contains(ch);
     if text.starts_with(|first: char| first.is_ascii_digit()) && text.chars().all(is_plain) {
         return format!("=\"{text}\"");
     }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spreadsheet_gets_no_decimal_mark_and_computes_no_name() {
+    fn spreadsheet_avoids_decimal_marks_and_formula_injection() {
         let names = ["2026-11", "größe, \"x\"", "=1+1", "1\"&A1&\""];
         let sheet = Sheet {
             heading: vec!["key".to_owned(), "cost".to_owned()],

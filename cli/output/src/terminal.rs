@@ -8,10 +8,10 @@ use std::io::{IsTerminal as _, Read as _, stdin};
 use std::path::Path;
 
 /// What is longer is no secret that somebody wanted to tell.
-const LONGEST_SECRET_BYTES: u64 = 64 << 10;
+const MAX_SECRET_BYTES: u64 = 64 << 10;
 
 /// Name and size of this terminal.
-pub fn own() -> Terminal {
+pub fn current() -> Terminal {
     let size = tcgetwinsize(std::io::stdout()).ok();
     Terminal {
         name: std::env::var("TERM").unwrap_or_default(),
@@ -21,45 +21,45 @@ pub fn own() -> Terminal {
 }
 
 /// While this lives the terminal is as somebody changed it; dropped, everything is as before.
-pub struct Changed(Termios);
+pub struct ModeGuard(Termios);
 
-impl Changed {
+impl ModeGuard {
     /// No key is ours, not even Ctrl-C.
     pub fn raw() -> Result<Self, Failure> {
-        Self::by(Termios::make_raw)
+        Self::apply(Termios::make_raw)
     }
 
     /// What is typed is not shown.
-    fn silent() -> Result<Self, Failure> {
-        Self::by(|modes| modes.local_modes.remove(LocalModes::ECHO))
+    fn no_echo() -> Result<Self, Failure> {
+        Self::apply(|modes| modes.local_modes.remove(LocalModes::ECHO))
     }
 
-    fn by(change: impl FnOnce(&mut Termios)) -> Result<Self, Failure> {
-        let cannot = |error| Failure::error(format!("cannot change the terminal: {error}"));
-        let before = tcgetattr(stdin()).map_err(cannot)?;
-        let mut changed = before.clone();
+    fn apply(change: impl FnOnce(&mut Termios)) -> Result<Self, Failure> {
+        let mode_error = |error| Failure::error(format!("cannot change the terminal: {error}"));
+        let original = tcgetattr(stdin()).map_err(mode_error)?;
+        let mut changed = original.clone();
         change(&mut changed);
-        tcsetattr(stdin(), OptionalActions::Now, &changed).map_err(cannot)?;
-        Ok(Self(before))
+        tcsetattr(stdin(), OptionalActions::Now, &changed).map_err(mode_error)?;
+        Ok(Self(original))
     }
 }
 
-impl Drop for Changed {
+impl Drop for ModeGuard {
     fn drop(&mut self) {
         let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);
     }
 }
 
 /// A secret that a file holds, or standard input where the file is `-`, as [`read_secret`] takes it.
-pub fn secret_in(printer: &Printer, file: &Path, what: &str) -> Result<String, Failure> {
+pub fn read_secret_file(printer: &Printer, file: &Path, label: &str) -> Result<String, Failure> {
     let secret = if file == Path::new("-") {
-        read_secret(printer, what)?
+        read_secret(printer, label)?
     } else {
         std::fs::read_to_string(file).map_err(on_path("read", file))?
     };
     match secret.trim() {
         "" => Err(Failure::usage(format!(
-            "{} holds no {what}",
+            "{} holds no {label}",
             file.display()
         ))),
         secret => Ok(secret.to_owned()),
@@ -68,18 +68,18 @@ pub fn secret_in(printer: &Printer, file: &Path, what: &str) -> Result<String, F
 
 /// Something that nobody may read over a shoulder: a line typed here, or all of standard input, without the end of its
 /// last line.
-pub fn read_secret(printer: &Printer, what: &str) -> Result<String, Failure> {
+pub fn read_secret(printer: &Printer, label: &str) -> Result<String, Failure> {
     let mut text = String::new();
     let read = if stdin().is_terminal() {
-        printer.say(&format!("{what}, then Enter (it is not shown):"));
-        let _silent = Changed::silent()?;
+        printer.stderr_line(&format!("{label}, then Enter (it is not shown):"));
+        let _guard = ModeGuard::no_echo()?;
         stdin().read_line(&mut text)
     } else {
-        stdin().take(LONGEST_SECRET_BYTES).read_to_string(&mut text)
+        stdin().take(MAX_SECRET_BYTES).read_to_string(&mut text)
     };
     read.map_err(|error| {
         Failure::error(format!(
-            "cannot read the {what} from standard input: {error}"
+            "cannot read the {label} from standard input: {error}"
         ))
     })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())

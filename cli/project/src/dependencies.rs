@@ -6,53 +6,53 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use toml::{Table, Value};
 
-const PROJECT: &str = "pyproject.toml";
+const PYPROJECT: &str = "pyproject.toml";
 /// Versions that uv has chosen for the project.
-pub const LOCK: &str = "uv.lock";
+pub const UV_LOCK: &str = "uv.lock";
 /// What other tools read, and how to have it in a requirements.txt.
-const UNREAD: [(&str, &str); 8] = [
-    ("environment.yml", LISTED),
-    ("environment.yaml", LISTED),
-    ("conda.yml", LISTED),
-    ("conda.yaml", LISTED),
-    ("pixi.toml", LISTED),
+const UNSUPPORTED_FILES: [(&str, &str); 8] = [
+    ("environment.yml", LIST_HINT),
+    ("environment.yaml", LIST_HINT),
+    ("conda.yml", LIST_HINT),
+    ("conda.yaml", LIST_HINT),
+    ("pixi.toml", LIST_HINT),
     (
         "Pipfile",
         "write them down with: pipenv requirements > requirements.txt",
     ),
-    ("setup.py", BUILT),
-    ("setup.cfg", BUILT),
+    ("setup.py", INSTALL_HINT),
+    ("setup.cfg", INSTALL_HINT),
 ];
-const LISTED: &str = "list them in requirements.txt, or bring an --image that has them";
-const BUILT: &str = "install the project with: echo . > requirements.txt";
+const LIST_HINT: &str = "list them in requirements.txt, or bring an --image that has them";
+const INSTALL_HINT: &str = "install the project with: echo . > requirements.txt";
 
 /// What a folder without a requirements.txt declares.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Declared {
+pub struct ProjectDependencies {
     /// The file that was read, and its packages as a requirements file has them.
-    pub read: Option<(String, String)>,
+    pub requirements: Option<(String, String)>,
     /// What is not installed, in words for the user.
     pub warnings: Vec<String>,
 }
 
-impl Declared {
+impl ProjectDependencies {
     /// Looks into a folder, and into the script that is run in it: what that lists for itself is all that it needs.
-    pub fn of(folder: &Path, script: Option<&Path>) -> Self {
+    pub fn detect(folder: &Path, script: Option<&Path>) -> Self {
         let mut found = Self::default();
         if script.is_some_and(|script| found.read_script(&folder.join(script))) {
             return found;
         }
         let has_project = found.read_project(folder);
-        for (name, remedy) in UNREAD {
+        for (name, hint) in UNSUPPORTED_FILES {
             // Beside a project with metadata it is a shim of it.
-            let is_shim = has_project && remedy == BUILT;
-            if folder.join(name).is_file() && !is_shim && names_packages(folder, name) {
-                let why = format!("packages that {name} names are not installed: {remedy}");
-                found.warnings.push(why);
+            let is_shim = has_project && hint == INSTALL_HINT;
+            if folder.join(name).is_file() && !is_shim && declares_dependencies(folder, name) {
+                let message = format!("packages that {name} names are not installed: {hint}");
+                found.warnings.push(message);
             }
         }
         if found == Self::default() {
-            found.warnings.extend(other_lists(folder));
+            found.warnings.extend(other_requirements_warning(folder));
         }
         found
     }
@@ -61,7 +61,7 @@ impl Declared {
     fn read_script(&mut self, script: &Path) -> bool {
         let is_python = script.extension().is_some_and(|kind| kind == "py");
         let text = is_python.then(|| read_text(script).ok()).flatten();
-        let Some(listed) = text.as_deref().and_then(listed_in_script) else {
+        let Some(listed) = text.as_deref().and_then(inline_metadata) else {
             return false;
         };
         let name = script.file_name().unwrap_or_default().to_string_lossy();
@@ -69,9 +69,9 @@ impl Declared {
             Ok(table) => {
                 let lines = indexes(&table)
                     .into_iter()
-                    .chain(texts(table.get("dependencies")));
+                    .chain(string_array(table.get("dependencies")));
                 let packages: String = lines.map(|line| format!("{line}\n")).collect();
-                self.read = (!packages.is_empty()).then(|| (name.into_owned(), packages));
+                self.requirements = (!packages.is_empty()).then(|| (name.into_owned(), packages));
             }
             Err(error) => self.warnings.push(format!(
                 "packages that {name} lists are not installed: {}",
@@ -83,7 +83,7 @@ impl Declared {
 
     /// Reads pyproject.toml and uv.lock; whether the first describes a project, and not only settings of tools.
     fn read_project(&mut self, folder: &Path) -> bool {
-        let path = folder.join(PROJECT);
+        let path = folder.join(PYPROJECT);
         if !path.is_file() {
             return false;
         }
@@ -93,9 +93,10 @@ impl Declared {
         });
         let table = match parsed {
             Ok(table) => table,
-            Err(why) => {
-                let why = format!("packages that {PROJECT} names are not installed: {why}");
-                self.warnings.push(why);
+            Err(message) => {
+                let message =
+                    format!("packages that {PYPROJECT} names are not installed: {message}");
+                self.warnings.push(message);
                 return true;
             }
         };
@@ -103,25 +104,32 @@ impl Declared {
             let poetry = table.get("tool").and_then(|tool| tool.get("poetry"));
             if poetry.is_some_and(|poetry| poetry.get("dependencies").is_some()) {
                 self.warnings.push(format!(
-                    "packages that {PROJECT} names for Poetry are not installed: write them down with: poetry export \
+                    "packages that {PYPROJECT} names for Poetry are not installed: write them down with: poetry export \
                      -o requirements.txt"
                 ));
             }
             return poetry.is_some();
         };
-        let own = has_package_in_src(folder, &table, project).then(|| "-e .\n".to_owned());
-        let locked = folder.join(LOCK).is_file().then(|| exported(folder));
+        let editable_install =
+            has_package_in_src(folder, &table, project).then(|| "-e .\n".to_owned());
+        let locked = folder
+            .join(UV_LOCK)
+            .is_file()
+            .then(|| export_uv_lock(folder));
         match locked {
             Some(Ok(text)) => {
-                self.read = Some((LOCK.to_owned(), text + &own.unwrap_or_default()));
+                self.requirements = Some((
+                    UV_LOCK.to_owned(),
+                    text + &editable_install.unwrap_or_default(),
+                ));
                 return true;
             }
-            Some(Err(why)) => self.warnings.push(format!(
-                "versions are not those of {LOCK}, because uv cannot read it here: {why}"
+            Some(Err(message)) => self.warnings.push(format!(
+                "versions are not those of {UV_LOCK}, because uv cannot read it here: {message}"
             )),
             None => {}
         }
-        self.read_dependencies(&table, project, own);
+        self.read_dependencies(&table, project, editable_install);
         true
     }
 
@@ -131,55 +139,63 @@ impl Declared {
         let sources = table
             .get("tool")
             .and_then(|tool| tool.get("uv")?.get("sources"));
-        let package = packages(name(&dependency));
+        let package = normalise_package_name(dependency_name(&dependency));
         let mut sources = sources.and_then(Value::as_table).into_iter().flatten();
-        let Some((_, source)) = sources.find(|(name, _)| packages(name) == package) else {
+        let Some((_, source)) = sources.find(|(name, _)| normalise_package_name(name) == package)
+        else {
             return Some(dependency);
         };
         if source.get("index").is_some() {
             self.warnings.push(format!(
-                "{package} may come from another index than {PROJECT} says: write its version down with: uv lock"
+                "{package} may come from another index than {PYPROJECT} says: write its version down with: uv lock"
             ));
             return Some(dependency);
         }
-        let read = from_source(&dependency, source);
-        if read.is_none() {
+        let requirement = from_source(&dependency, source);
+        if requirement.is_none() {
             self.warnings.push(format!(
-                "{package} is not installed, for only uv knows where {PROJECT} takes it from: write that down with: uv lock"
+                "{package} is not installed, for only uv knows where {PYPROJECT} takes it from: write that down with: uv lock"
             ));
         }
-        read
+        requirement
     }
 
-    fn read_dependencies(&mut self, table: &Table, project: &Table, own: Option<String>) {
-        let is_dynamic = texts(project.get("dynamic")).contains(&"dependencies".to_owned());
-        if is_dynamic && own.is_none() {
+    fn read_dependencies(
+        &mut self,
+        table: &Table,
+        project: &Table,
+        editable_install: Option<String>,
+    ) {
+        let is_dynamic = string_array(project.get("dynamic")).contains(&"dependencies".to_owned());
+        if is_dynamic && editable_install.is_none() {
             self.warnings.push(format!(
-                "packages that {PROJECT} needs are known only when it is built, and are not installed: install the \
+                "packages that {PYPROJECT} needs are known only when it is built, and are not installed: install the \
                  project with: echo . > requirements.txt"
             ));
             return;
         }
-        let dependencies = texts(project.get("dependencies")).into_iter();
+        let dependencies = string_array(project.get("dependencies")).into_iter();
         let dependencies: Vec<String> = dependencies
             .filter_map(|dependency| self.read_source(table, dependency))
             .collect();
-        if !dependencies.is_empty() || own.is_some() {
+        if !dependencies.is_empty() || editable_install.is_some() {
             let lines = indexes(table).into_iter().chain(dependencies);
-            let packages = lines.map(|line| format!("{line}\n")).chain(own);
-            self.read = Some((PROJECT.to_owned(), packages.collect()));
+            let packages = lines
+                .map(|line| format!("{line}\n"))
+                .chain(editable_install);
+            self.requirements = Some((PYPROJECT.to_owned(), packages.collect()));
         }
     }
 }
 
 /// The texts of a list.
-fn texts(value: Option<&Value>) -> Vec<String> {
+fn string_array(value: Option<&Value>) -> Vec<String> {
     let texts = value.and_then(Value::as_array).into_iter().flatten();
     texts.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// What stands in a script between `# /// script` and `# ///`, without its comment signs.
-fn listed_in_script(text: &str) -> Option<String> {
+fn inline_metadata(text: &str) -> Option<String> {
     let mut lines = text.lines().map(str::trim_end);
     lines.find(|line| *line == "# /// script")?;
     let mut listed = String::new();
@@ -206,7 +222,7 @@ fn has_package_in_src(folder: &Path, table: &Table, project: &Table) -> bool {
 }
 
 /// Whether a file of that name, which is there, says which packages are needed.
-fn names_packages(folder: &Path, name: &str) -> bool {
+fn declares_dependencies(folder: &Path, name: &str) -> bool {
     // This one has settings of many tools, and setup.py speaks for both.
     let has_list = || {
         let text = read_text(&folder.join(name)).unwrap_or_default();
@@ -216,13 +232,15 @@ fn names_packages(folder: &Path, name: &str) -> bool {
 }
 
 /// Lists of packages that have another name than requirements.txt, one of which may be meant.
-fn other_lists(folder: &Path) -> Option<String> {
-    let lists = |within: &str, begin: &str| -> Vec<String> {
-        let entries = std::fs::read_dir(folder.join(within));
+fn other_requirements_warning(folder: &Path) -> Option<String> {
+    let lists = |subfolder: &str, prefix: &str| -> Vec<String> {
+        let entries = std::fs::read_dir(folder.join(subfolder));
         let names = entries.into_iter().flatten().flatten();
         let names = names.map(|entry| entry.file_name().to_string_lossy().into_owned());
-        let is_list = |name: &String| name.starts_with(begin) && name.ends_with(".txt");
-        let paths = names.filter(is_list).map(|name| format!("{within}{name}"));
+        let is_list = |name: &String| name.starts_with(prefix) && name.ends_with(".txt");
+        let paths = names
+            .filter(is_list)
+            .map(|name| format!("{subfolder}{name}"));
         paths.collect()
     };
     let mut found = lists("", "requirements");
@@ -250,7 +268,7 @@ fn from_source(dependency: &str, source: &Value) -> Option<String> {
         let folder = if path.starts_with('/') { "" } else { "./" };
         return Some(format!("{folder}{path}{extras}{marker}"));
     }
-    let place = match text("git") {
+    let url = match text("git") {
         Some(repository) => {
             let version = ["rev", "tag", "branch"].into_iter().find_map(text);
             let version = version.map_or_else(String::new, |version| format!("@{version}"));
@@ -261,31 +279,32 @@ fn from_source(dependency: &str, source: &Value) -> Option<String> {
         }
         None => text("url")?.to_owned(),
     };
-    Some(format!("{}{extras} @ {place}{marker}", name(package)))
+    Some(format!(
+        "{}{extras} @ {url}{marker}",
+        dependency_name(package)
+    ))
 }
 
 /// The name that a dependency begins with.
-fn name(dependency: &str) -> &str {
-    let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+fn dependency_name(dependency: &str) -> &str {
+    let is_name_char = |ch: char| ch.is_ascii_alphanumeric() || "-_.".contains(ch);
     let dependency = dependency.trim();
-    let end = dependency.find(|letter| !is_of_name(letter));
+    let end = dependency.find(|ch| !is_name_char(ch));
     &dependency[..end.unwrap_or(dependency.len())]
 }
 
 /// Where a requirements file of these packages lies in the package that is uploaded.
-pub fn place(file: &str) -> String {
+pub fn generated_path(file: &str) -> String {
     format!(".requirements-of-{file}.txt")
 }
 
 /// The file whose packages such a requirements file has.
-pub fn read_from(place: &str) -> Option<&str> {
-    place
-        .strip_prefix(".requirements-of-")?
-        .strip_suffix(".txt")
+pub fn source_file(path: &str) -> Option<&str> {
+    path.strip_prefix(".requirements-of-")?.strip_suffix(".txt")
 }
 
 /// The packages of uv.lock, without the project itself and what only its developers need.
-fn exported(folder: &Path) -> Result<String, String> {
+fn export_uv_lock(folder: &Path) -> Result<String, String> {
     let mut uv = Command::new("uv");
     uv.args(["export", "--quiet", "--frozen", "--no-dev"]);
     uv.args([
@@ -301,11 +320,11 @@ fn exported(folder: &Path) -> Result<String, String> {
         .output()
         .map_err(|error| format!("uv: {error}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(said.lines().next().unwrap_or("uv failed").to_owned());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(stderr.lines().next().unwrap_or("uv failed").to_owned());
     }
     let packages = String::from_utf8_lossy(&output.stdout);
-    let project = read_text(&folder.join(PROJECT)).unwrap_or_default();
+    let project = read_text(&folder.join(PYPROJECT)).unwrap_or_default();
     let table = toml::from_str(&project).unwrap_or_default();
     let indexes = indexes(&table).into_iter().map(|line| format!("{line}\n"));
     Ok(indexes.collect::<String>() + &packages)
@@ -313,10 +332,10 @@ fn exported(folder: &Path) -> Result<String, String> {
 
 /// The indexes that a project names for uv.
 fn indexes(table: &Table) -> Vec<String> {
-    let named = table
+    let entries = table
         .get("tool")
         .and_then(|tool| tool.get("uv")?.get("index")?.as_array());
-    let lines = named.into_iter().flatten().filter_map(|index| {
+    let lines = entries.into_iter().flatten().filter_map(|index| {
         let is_default = index.get("default").and_then(Value::as_bool);
         let option = match is_default.unwrap_or_default() {
             true => "--index-url",
@@ -328,13 +347,13 @@ fn indexes(table: &Table) -> Vec<String> {
 }
 
 /// The name of a Python package, or `prefix*`, as indexes write it: `Acme_Core` is `acme-core`.
-pub fn packages(text: &str) -> String {
+pub fn normalise_package_name(text: &str) -> String {
     let mut name = String::new();
-    for letter in text.trim().to_lowercase().chars() {
-        match letter {
+    for ch in text.trim().to_lowercase().chars() {
+        match ch {
             '-' | '_' | '.' if name.ends_with('-') => {}
             '-' | '_' | '.' => name.push('-'),
-            _ => name.push(letter),
+            _ => name.push(ch),
         }
     }
     name
@@ -344,14 +363,14 @@ pub fn packages(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn of(files: &[(&str, &str)]) -> Declared {
+    fn detect(files: &[(&str, &str)]) -> ProjectDependencies {
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = folder.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        Declared::of(folder.path(), Some(Path::new("train.py")))
+        ProjectDependencies::detect(folder.path(), Some(Path::new("train.py")))
     }
 
     fn read(file: &str, packages: &str) -> Option<(String, String)> {
@@ -359,22 +378,22 @@ mod tests {
     }
 
     #[test]
-    fn dependencies_of_a_project_are_read_with_its_indexes() {
+    fn reads_pyproject_dependencies_and_indexes() {
         let project = "[project]\nname = 'churn'\ndependencies = ['six==1.16.0', 'torch; sys_platform == \"linux\"']\n\
             [[tool.uv.index]]\nurl = 'https://packages.example/cu121'\n";
-        let found = of(&[
-            (PROJECT, project),
+        let found = detect(&[
+            (PYPROJECT, project),
             ("setup.py", ""),
             ("setup.cfg", "install_requires"),
         ]);
         let text = "--extra-index-url https://packages.example/cu121\nsix==1.16.0\ntorch; sys_platform == \"linux\"\n";
-        assert_eq!(found.read, read(PROJECT, text));
+        assert_eq!(found.requirements, read(PYPROJECT, text));
         assert_eq!(found.warnings, [""; 0]);
-        assert_eq!(read_from(&place(PROJECT)), Some(PROJECT));
+        assert_eq!(source_file(&generated_path(PYPROJECT)), Some(PYPROJECT));
     }
 
     #[test]
-    fn a_package_in_src_is_installed_as_scripts_import_it() {
+    fn installs_src_layout_package_as_editable() {
         let package = ("src/churn_models/__init__.py", "");
         let build = "[build-system]\nrequires = ['hatchling']\n";
         let listed = "[project]\nname = 'Churn-Models'\ndependencies = ['six']\n";
@@ -385,41 +404,46 @@ mod tests {
             // Nothing builds it.
             (listed.to_owned(), "six\n"),
         ] {
-            let found = of(&[(PROJECT, &project), package]);
-            assert_eq!(found.read, read(PROJECT, packages));
+            let found = detect(&[(PYPROJECT, &project), package]);
+            assert_eq!(found.requirements, read(PYPROJECT, packages));
             assert_eq!(found.warnings, [""; 0]);
         }
-        let beside = of(&[(PROJECT, &format!("{build}{listed}"))]);
-        assert_eq!(beside.read, read(PROJECT, "six\n"));
+        let flat_layout = detect(&[(PYPROJECT, &format!("{build}{listed}"))]);
+        assert_eq!(flat_layout.requirements, read(PYPROJECT, "six\n"));
     }
 
     #[test]
-    fn what_a_script_lists_itself_is_read_before_the_project() {
-        let project = (PROJECT, "[project]\ndependencies = ['torch']");
+    fn inline_script_metadata_overrides_pyproject() {
+        let project = (PYPROJECT, "[project]\ndependencies = ['torch']");
         let script = "#!/usr/bin/env -S uv run\n# /// script\r\n# requires-python = '>=3.9'\n# dependencies = [\n\
             #   'six==1.16.0',\n#\n# ]\n# ///\nimport six\n";
-        let found = of(&[("train.py", script), project]);
-        assert_eq!(found.read, read("train.py", "six==1.16.0\n"));
+        let found = detect(&[("train.py", script), project]);
+        assert_eq!(found.requirements, read("train.py", "six==1.16.0\n"));
         for other in ["# /// script\nimport six\n", "# /// test\n# ///\n"] {
             assert_eq!(
-                of(&[("train.py", other), project]).read,
-                read(PROJECT, "torch\n")
+                detect(&[("train.py", other), project]).requirements,
+                read(PYPROJECT, "torch\n")
             );
         }
-        let wrong = of(&[("train.py", "# /// script\n# dependencies = [\n# ///\n")]);
-        assert_eq!((wrong.read, wrong.warnings.len()), (None, 1));
+        let malformed = detect(&[("train.py", "# /// script\n# dependencies = [\n# ///\n")]);
+        assert_eq!(
+            (malformed.requirements, malformed.warnings.len()),
+            (None, 1)
+        );
     }
 
     #[test]
-    fn a_package_comes_from_where_the_project_has_uv_take_it_from_or_is_named() {
+    fn applies_uv_sources_or_warns() {
         let read = |source: &str| {
             let project =
                 "[project]\ndependencies = ['Own_Code[fast]>=1; python_version > \"3\"']\n";
-            let found = of(&[(
-                PROJECT,
+            let found = detect(&[(
+                PYPROJECT,
                 &format!("{project}[tool.uv.sources]\nown-code = {source}"),
             )]);
-            let text = found.read.map_or_else(String::new, |(_, text)| text);
+            let text = found
+                .requirements
+                .map_or_else(String::new, |(_, text)| text);
             (
                 text.replace(" ; python_version > \"3\"\n", ""),
                 found.warnings.len(),
@@ -447,11 +471,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_read_is_named_and_settings_of_tools_are_not() {
+    fn warns_about_unread_dependencies_but_not_tool_config() {
         for (name, text) in [
-            (PROJECT, "[project]\ndynamic = ['dependencies']"),
-            (PROJECT, "[tool.poetry.dependencies]\nsix = '^1'"),
-            (PROJECT, "[project"),
+            (PYPROJECT, "[project]\ndynamic = ['dependencies']"),
+            (PYPROJECT, "[tool.poetry.dependencies]\nsix = '^1'"),
+            (PYPROJECT, "[project"),
             ("environment.yml", "dependencies: [six]"),
             ("Pipfile", "[packages]"),
             ("setup.py", ""),
@@ -459,19 +483,19 @@ mod tests {
             ("requirements-gpu.txt", "six"),
             ("requirements/base.txt", "six"),
         ] {
-            let found = of(&[(name, text)]);
-            assert_eq!(found.read, None, "{text}");
+            let found = detect(&[(name, text)]);
+            assert_eq!(found.requirements, None, "{text}");
             let [warning] = &found.warnings[..] else {
                 panic!("{text}: {:?}", found.warnings);
             };
             assert!(warning.contains(name), "{warning}");
         }
         for (name, text) in [
-            (PROJECT, "[tool.ruff]\nline-length = 120"),
-            (PROJECT, "[project]\nname = 'a'"),
+            (PYPROJECT, "[tool.ruff]\nline-length = 120"),
+            (PYPROJECT, "[project]\nname = 'a'"),
             ("setup.cfg", "[flake8]\nmax-line-length = 120"),
         ] {
-            assert_eq!(of(&[(name, text)]), Declared::default());
+            assert_eq!(detect(&[(name, text)]), ProjectDependencies::default());
         }
     }
 }

@@ -19,8 +19,8 @@ pub fn git(folder: &Path, arguments: &[&str]) -> Result<Vec<u8>, String> {
         .output()
         .map_err(|error| format!("git: {error}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(said.lines().next().unwrap_or("git failed").to_owned());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(stderr.lines().next().unwrap_or("git failed").to_owned());
     }
     Ok(output.stdout)
 }
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_are_removed_from_a_remote() {
+    fn strips_credentials_from_remote_url() {
         for (url, expected) in [
             (
                 "https://ada:p@ss/w#rd@git.example/a.git",

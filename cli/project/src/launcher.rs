@@ -58,7 +58,7 @@ pub fn wrap(launcher: &str, command: &[String]) -> Result<Vec<String>, Failure> 
 }
 
 /// The launcher that a command uses, and its processes on each node if the command shows that.
-pub fn of(spec: &RunSpec) -> Option<(&str, Option<u32>)> {
+pub fn detect(spec: &RunSpec) -> Option<(&str, Option<u32>)> {
     let words = words(&spec.command);
     let per_gpu = match spec.environment.get("PET_NPROC_PER_NODE") {
         Some(given) => given.parse().ok(),
@@ -76,8 +76,8 @@ pub fn of(spec: &RunSpec) -> Option<(&str, Option<u32>)> {
         [first, ..] if NAMES.contains(&program(first)) => return Some((program(first), None)),
         _ => return None,
     };
-    let own = arguments.iter().take_while(|word| !word.ends_with(".py"));
-    let mut given = own
+    let launcher_args = arguments.iter().take_while(|word| !word.ends_with(".py"));
+    let mut given = launcher_args
         .flat_map(|word| word.split('='))
         .skip_while(|word| !word.starts_with("--nproc"));
     Some((
@@ -91,16 +91,16 @@ pub fn of(spec: &RunSpec) -> Option<(&str, Option<u32>)> {
 
 /// The plan's line about processes. Empty for a plain run on one GPU.
 pub fn processes(spec: &RunSpec) -> String {
-    let (per_node, by) = match of(spec) {
+    let (per_node, suffix) = match detect(spec) {
         Some((launcher, Some(count))) => (count, format!(", started by {launcher}")),
         Some((launcher, None)) => return format!("as many as {launcher} is configured to start"),
         None if spec.nodes > 1 || spec.gpus > Some(1) => (1, String::new()),
         None => return String::new(),
     };
     match spec.nodes {
-        1 => format!("{per_node}{by}"),
+        1 => format!("{per_node}{suffix}"),
         nodes => format!(
-            "{} ({per_node} on each of {nodes} nodes){by}",
+            "{} ({per_node} on each of {nodes} nodes){suffix}",
             u64::from(per_node) * u64::from(nodes)
         ),
     }

@@ -7,7 +7,9 @@ use clap::error::ErrorKind;
 use cli_client::{Client, client, config};
 use cli_output::amounts;
 use cli_output::failure::{Failure, exit};
-use coordinator_reports::friction::{FrictionBatch, FrictionCause, FrictionEvent, MOST_PER_USER};
+use coordinator_reports::friction::{
+    FrictionBatch, FrictionCause, FrictionEvent, MAX_EVENTS_PER_USER,
+};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -15,22 +17,23 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-const WAITING: &str = "friction.jsonl";
+const PENDING_FILE: &str = "friction.jsonl";
 /// The same file while it is being sent, and after that has failed.
-const SENDING: &str = "friction-sending.jsonl";
+const SENDING_FILE: &str = "friction-sending.jsonl";
 /// About 400 events. Later ones are dropped until these are sent.
-const LARGEST_FILE_BYTES: u64 = 32 * 1024;
+const MAX_FILE_BYTES: u64 = 32 * 1024;
 /// The longest that sending may delay the end of a command.
-const SEND_WITHIN: Duration = Duration::from_millis(500);
+const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a failure no command is delayed for this long.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// The folder of the files. `None`: the user has switched counting off, or a run's program is calling.
 fn folder() -> Option<PathBuf> {
     let value = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let is_no = |value: &str| ["off", "0", "false", "no"].contains(&value.to_lowercase().as_str());
-    let is_off = value("PLATFORM_FRICTION").is_some_and(|value| is_no(&value))
-        || value("DO_NOT_TRACK").is_some_and(|value| !is_no(&value))
+    let is_falsy =
+        |value: &str| ["off", "0", "false", "no"].contains(&value.to_lowercase().as_str());
+    let is_off = value("PLATFORM_FRICTION").is_some_and(|value| is_falsy(&value))
+        || value("DO_NOT_TRACK").is_some_and(|value| !is_falsy(&value))
         || value("PLATFORM_RUN_ID").is_some();
     config::home().ok().filter(|_| !is_off)
 }
@@ -77,11 +80,11 @@ pub fn cause_of_usage(kind: ErrorKind) -> Option<FrictionCause> {
 
 /// The cause of a failure.
 pub fn cause_of(failure: &Failure) -> FrictionCause {
-    FrictionCause::of_error(&failure.body.code, &failure.body.message)
+    FrictionCause::from_error(&failure.body.code, &failure.body.message)
 }
 
 /// Notes an event in the file.
-pub fn note(command: String, cause: FrictionCause) {
+pub fn record(command: String, cause: FrictionCause) {
     if let Some(folder) = folder() {
         append(
             &folder,
@@ -105,10 +108,10 @@ fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
         .append(true)
         .create(true)
         .mode(0o600)
-        .open(folder.join(WAITING))
+        .open(folder.join(PENDING_FILE))
         .ok()?;
     let line = serde_json::to_string(event).ok()? + "\n";
-    if file.metadata().ok()?.len() + line.len() as u64 > LARGEST_FILE_BYTES {
+    if file.metadata().ok()?.len() + line.len() as u64 > MAX_FILE_BYTES {
         return None;
     }
     file.write_all(line.as_bytes()).ok()
@@ -116,7 +119,7 @@ fn append(folder: &Path, event: &FrictionEvent) -> Option<()> {
 
 /// Takes the events that are to be sent. Renaming the file keeps two commands from sending the same ones.
 fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
-    let sending = folder.join(SENDING);
+    let sending = folder.join(SENDING_FILE);
     match fs::metadata(&sending).and_then(|file| file.modified()) {
         Ok(tried)
             if now
@@ -126,7 +129,7 @@ fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
             return None;
         }
         Ok(_) => {}
-        Err(_) => fs::rename(folder.join(WAITING), &sending).ok()?,
+        Err(_) => fs::rename(folder.join(PENDING_FILE), &sending).ok()?,
     }
     File::open(&sending).ok()?.set_modified(now).ok()?;
     let bytes = fs::read(&sending).ok()?;
@@ -135,19 +138,21 @@ fn take(folder: &Path, now: SystemTime) -> Option<Vec<FrictionEvent>> {
         .filter_map(|line| serde_json::from_slice(line).ok());
     Some(
         events
-            .filter(FrictionEvent::names_a_command)
-            .take(MOST_PER_USER)
+            .filter(FrictionEvent::has_valid_command)
+            .take(MAX_EVENTS_PER_USER)
             .collect(),
     )
 }
 
 /// Sends the waiting events, if this command has reached a platform.
 pub fn send() -> Option<()> {
-    let (endpoint, folder) = (client::reached()?, folder()?);
+    let (endpoint, folder) = (client::last_endpoint()?, folder()?);
     let batch = FrictionBatch {
         events: take(&folder, SystemTime::now())?,
     };
-    let client = Client::new(endpoint).ok()?.with_patience(Duration::ZERO);
+    let client = Client::new(endpoint)
+        .ok()?
+        .with_retry_timeout(Duration::ZERO);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -156,7 +161,7 @@ pub fn send() -> Option<()> {
     let sent = runtime.block_on(async {
         let sending =
             client.post_bytes::<serde_json::Value>("/v1/friction", "application/json", body);
-        tokio::time::timeout(SEND_WITHIN, sending).await
+        tokio::time::timeout(SEND_TIMEOUT, sending).await
     });
     runtime.shutdown_background();
     // What the platform finds invalid it will never take.
@@ -164,7 +169,7 @@ pub fn send() -> Option<()> {
         .ok()?
         .err()
         .is_none_or(|failure| failure.exit == exit::USAGE);
-    is_done.then(|| fs::remove_file(folder.join(SENDING)).ok())?
+    is_done.then(|| fs::remove_file(folder.join(SENDING_FILE)).ok())?
 }
 
 #[cfg(test)]

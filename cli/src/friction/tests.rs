@@ -14,7 +14,7 @@ fn event(at_us: u64) -> FrictionEvent {
 }
 
 #[test]
-fn only_the_name_of_a_command_and_a_cause_are_noted() {
+fn records_only_command_name_and_cause() {
     use FrictionCause::{InvalidValue, MissingArgument, ReadHelp, UnknownCommand, UnknownFlag};
     for (line, name, cause) in [
         ("platform --version", "platform", None),
@@ -55,18 +55,18 @@ fn only_the_name_of_a_command_and_a_cause_are_noted() {
 }
 
 #[test]
-fn the_platform_accepts_the_name_of_every_command() {
-    for (command, _) in crate::completion::helps() {
+fn server_accepts_every_command_name() {
+    for (command, _) in crate::completion::help_texts() {
         let event = FrictionEvent {
             command,
             ..event(0)
         };
-        assert!(event.names_a_command(), "{}", event.command);
+        assert!(event.has_valid_command(), "{}", event.command);
     }
 }
 
 #[test]
-fn every_phrase_that_names_a_cause_is_in_a_message() {
+fn every_cause_phrase_appears_in_an_error_message() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut files = Vec::new();
     for folder in [
@@ -89,41 +89,41 @@ fn every_phrase_that_names_a_cause_is_in_a_message() {
         .iter()
         .map(|file| fs::read_to_string(file).unwrap())
         .collect();
-    let lost: Vec<_> = PHRASES
+    let missing: Vec<_> = PHRASES
         .iter()
         .filter(|(phrase, _)| !sources.contains(phrase))
         .collect();
     assert!(
-        lost.is_empty(),
-        "messages have changed: update PHRASES for {lost:?}"
+        missing.is_empty(),
+        "messages have changed: update PHRASES for {missing:?}"
     );
 }
 
 #[test]
-fn the_file_is_bounded_and_a_failed_attempt_is_repeated_only_after_a_pause() {
+fn bounds_file_size_and_backs_off_after_failed_upload() {
     let parent = tempfile::tempdir().unwrap();
     let (folder, now) = (
         parent.path().join("home"),
         SystemTime::UNIX_EPOCH + RETRY_AFTER,
     );
     assert_eq!(take(&folder, now), None);
-    let noted: Vec<_> = (0..1_000)
+    let recorded: Vec<_> = (0..1_000)
         .map(event)
         .take_while(|event| append(&folder, event).is_some())
         .collect();
-    assert!((300..=600).contains(&noted.len()), "{}", noted.len());
-    assert!(fs::metadata(folder.join(WAITING)).unwrap().len() <= LARGEST_FILE_BYTES);
+    assert!((300..=600).contains(&recorded.len()), "{}", recorded.len());
+    assert!(fs::metadata(folder.join(PENDING_FILE)).unwrap().len() <= MAX_FILE_BYTES);
 
-    let sent = &noted[..noted.len().min(MOST_PER_USER)];
+    let sent = &recorded[..recorded.len().min(MAX_EVENTS_PER_USER)];
     assert_eq!(take(&folder, now).unwrap(), sent);
     append(&folder, &event(7)).unwrap();
     assert_eq!(take(&folder, now + RETRY_AFTER / 2), None);
     assert_eq!(take(&folder, now + RETRY_AFTER).unwrap(), sent);
 
-    fs::remove_file(folder.join(SENDING)).unwrap();
+    fs::remove_file(folder.join(SENDING_FILE)).unwrap();
     let mut file = File::options()
         .append(true)
-        .open(folder.join(WAITING))
+        .open(folder.join(PENDING_FILE))
         .unwrap();
     file.write_all(b"{\"at_us\": \xff").unwrap();
     assert_eq!(

@@ -12,7 +12,7 @@ use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Paint, Printer, amounts};
 use coordinator_reports::friction::FrictionCause;
 use platform_proto::http::{AskRequest, CloseRequest, HelpList, HelpView};
-use ranking::Text;
+use ranking::Document;
 use serde::Serialize;
 
 const EXAMPLES: &str = "\
@@ -30,24 +30,24 @@ Examples:
   platform help ask \"why does it fail?\"";
 
 /// Sections and commands that an answer shows.
-const MOST_SHOWN: usize = 3;
+const MAX_RESULTS: usize = 3;
 /// Lines that it shows of each section.
-const MOST_LINES: usize = 3;
-const LONGEST_QUESTION_WORDS: usize = 200;
+const MAX_EXCERPT_LINES: usize = 3;
+const MAX_QUESTION_WORDS: usize = 200;
 
 /// `platform help`.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Help {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<HelpCommand>,
     /// A question, a command, or a page of the docs
     #[arg(value_name = "QUESTION")]
     words: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum HelpCommand {
     /// Ask the platform team, sharing your run's status and last log lines
     Ask {
         /// Your question
@@ -88,9 +88,9 @@ enum Verb {
 
 /// What the docs and the commands have on a question, the best first.
 #[derive(Debug, Serialize)]
-struct Answer {
+struct SearchResults {
     sections: Vec<Excerpt>,
-    commands: Vec<Summary>,
+    commands: Vec<CommandSummary>,
 }
 
 #[derive(Debug, Serialize)]
@@ -102,7 +102,7 @@ struct Excerpt {
 }
 
 #[derive(Debug, Clone, Serialize)]
-struct Summary {
+struct CommandSummary {
     command: String,
     about: String,
 }
@@ -119,10 +119,10 @@ pub async fn run(
     }
     let question = args.words.join(" ");
     let words: Vec<&str> = question.split_whitespace().collect();
-    if words.len() > LONGEST_QUESTION_WORDS {
+    if words.len() > MAX_QUESTION_WORDS {
         return Err(
             Failure::usage(format!("the question has {} words", words.len()))
-                .allowed(format!("up to {LONGEST_QUESTION_WORDS}"))
+                .allowed(format!("up to {MAX_QUESTION_WORDS}"))
                 .hint("of a log, give only the line with the error"),
         );
     }
@@ -134,7 +134,7 @@ pub async fn run(
         .try_fold(&root, |command, name| command.find_subcommand(name))
     {
         let name = command.get_bin_name().unwrap_or("platform");
-        friction::note(name.to_owned(), FrictionCause::ReadHelp);
+        friction::record(name.to_owned(), FrictionCause::ReadHelp);
         print(command.clone().render_long_help().to_string())?;
         return Ok(exit::DONE);
     }
@@ -142,63 +142,63 @@ pub async fn run(
         && (address.ends_with(".md") || address.contains(".md#"))
     {
         print(pages::read(address)?)?;
-        friction::note("platform help".to_owned(), FrictionCause::AskedDocs);
+        friction::record("platform help".to_owned(), FrictionCause::AskedDocs);
         return Ok(exit::DONE);
     }
-    let answer = answer(&question, &root);
-    if answer.sections.is_empty() && answer.commands.is_empty() {
+    let results = search(&question, &root);
+    if results.sections.is_empty() && results.commands.is_empty() {
         return Err(Failure::not_found("the docs have nothing on this question")
             .hint("try other words, or ask the platform team: platform help ask QUESTION"));
     }
-    friction::note("platform help".to_owned(), FrictionCause::AskedDocs);
-    printer.result(&answer, |paint| answer.text(paint))?;
+    friction::record("platform help".to_owned(), FrictionCause::AskedDocs);
+    printer.result(&results, |paint| results.text(paint))?;
     printer.note("not what you need? ask the platform team: platform help ask QUESTION");
     Ok(exit::DONE)
 }
 
-fn answer(question: &str, root: &clap::Command) -> Answer {
+fn search(question: &str, root: &clap::Command) -> SearchResults {
     let sections = pages::sections();
-    let texts: Vec<Text> = sections.iter().map(pages::Section::text).collect();
-    let excerpt = |found: ranking::Found| {
-        let section = &sections[found.text];
-        let mut best = found.lines;
-        best.truncate(MOST_LINES);
+    let texts: Vec<Document> = sections.iter().map(pages::Section::text).collect();
+    let excerpt = |hit: ranking::SearchHit| {
+        let section = &sections[hit.text];
+        let mut best = hit.lines;
+        best.truncate(MAX_EXCERPT_LINES);
         best.sort_unstable();
         Excerpt {
             address: section.address(),
             title: section.title.to_owned(),
             lines: best
                 .into_iter()
-                .map(|line| texts[found.text].lines[line])
+                .map(|line| texts[hit.text].lines[line])
                 .collect(),
         }
     };
     let mut commands = Vec::new();
-    summaries(root, "platform", &mut commands);
-    let of_commands = commands.iter().map(|one| Text {
+    collect_summaries(root, "platform", &mut commands);
+    let documents = commands.iter().map(|one| Document {
         title: &one.command,
         context: "",
         lines: vec![&one.about],
         weight: 1.0,
     });
-    let of_commands: Vec<Text> = of_commands.collect();
-    let best_commands = ranking::rank(question, &of_commands)
+    let documents: Vec<Document> = documents.collect();
+    let best_commands = ranking::rank(question, &documents)
         .into_iter()
-        .take(MOST_SHOWN);
-    Answer {
+        .take(MAX_RESULTS);
+    SearchResults {
         sections: ranking::rank(question, &texts)
             .into_iter()
-            .take(MOST_SHOWN)
+            .take(MAX_RESULTS)
             .map(excerpt)
             .collect(),
         commands: best_commands
-            .map(|found| commands[found.text].clone())
+            .map(|hit| commands[hit.text].clone())
             .collect(),
     }
 }
 
 /// Every command below this one that does something itself.
-fn summaries(command: &clap::Command, name: &str, all: &mut Vec<Summary>) {
+fn collect_summaries(command: &clap::Command, name: &str, all: &mut Vec<CommandSummary>) {
     for nested in command
         .get_subcommands()
         .filter(|nested| !nested.is_hide_set())
@@ -209,16 +209,16 @@ fn summaries(command: &clap::Command, name: &str, all: &mut Vec<Summary>) {
                 .get_about()
                 .map(ToString::to_string)
                 .unwrap_or_default();
-            all.push(Summary {
+            all.push(CommandSummary {
                 command: name.clone(),
                 about,
             });
         }
-        summaries(nested, &name, all);
+        collect_summaries(nested, &name, all);
     }
 }
 
-impl Answer {
+impl SearchResults {
     fn text(&self, paint: Paint) -> String {
         let mut text = String::new();
         for section in &self.sections {
@@ -242,14 +242,14 @@ impl Answer {
             .map(|one| one.command.len())
             .max()
             .unwrap_or(0);
-        for Summary { command, about } in &self.commands {
+        for CommandSummary { command, about } in &self.commands {
             text.push_str(&format!("  {command:width$}  {about}\n"));
         }
         text
     }
 }
 
-async fn request(client: &Client, printer: &Printer, verb: Verb) -> Outcome {
+async fn request(client: &Client, printer: &Printer, verb: HelpCommand) -> Outcome {
     let now_us = amounts::now_us();
     let show = |request: &HelpView| {
         printer.result(request, |paint| {
@@ -257,26 +257,26 @@ async fn request(client: &Client, printer: &Printer, verb: Verb) -> Outcome {
         })
     };
     match verb {
-        Verb::Ask {
+        HelpCommand::Ask {
             words,
             run,
             no_run,
             dry_run,
         } => {
             let run = run.or_else(|| (!no_run).then(|| "last".to_owned()));
-            let asked = AskRequest {
+            let body = AskRequest {
                 question: words.join(" "),
                 run,
                 dry_run,
             };
-            let request: HelpView = client.post("/v1/help", &asked).await?;
+            let request: HelpView = client.post("/v1/help", &body).await?;
             show(&request)?;
             printer.note(&match dry_run {
                 true => "nothing was sent".to_owned(),
                 false => format!("the platform team can see this now; their answer will be in: platform help show {}", request.id),
             });
         }
-        Verb::List { all } => {
+        HelpCommand::List { all } => {
             let list: HelpList = client
                 .get(&with_query("/v1/help", &[("all", Some(all.to_string()))]))
                 .await?;
@@ -284,8 +284,8 @@ async fn request(client: &Client, printer: &Printer, verb: Verb) -> Outcome {
                 cli_views::help_requests(&list.requests, now_us, paint)
             })?;
         }
-        Verb::Show { id } => show(&client.get(&format!("/v1/help/{id}")).await?)?,
-        Verb::Close { id, answer } => {
+        HelpCommand::Show { id } => show(&client.get(&format!("/v1/help/{id}")).await?)?,
+        HelpCommand::Close { id, answer } => {
             let request: HelpView = client
                 .post(&format!("/v1/help/{id}/close"), &CloseRequest { answer })
                 .await?;

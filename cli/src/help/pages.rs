@@ -1,6 +1,6 @@
 //! The pages of docs/ that this program contains, cut into sections.
 
-use super::ranking::Text;
+use super::ranking::Document;
 use cli_output::failure::Failure;
 
 macro_rules! pages {
@@ -56,17 +56,17 @@ impl Section {
     pub fn address(&self) -> String {
         let title = self.title.to_lowercase().replace(' ', "-");
         let anchor = title.replace(
-            |letter: char| !letter.is_alphanumeric() && letter != '-',
+            |character: char| !character.is_alphanumeric() && character != '-',
             "",
         );
         format!("{}#{anchor}", self.page)
     }
 
     /// What is searched of it.
-    pub fn text(&self) -> Text<'static> {
+    pub fn text(&self) -> Document<'static> {
         let has_words =
             |line: &&str| line.contains(char::is_alphanumeric) && !line.starts_with("```");
-        Text {
+        Document {
             title: self.title,
             context: self.page.trim_end_matches(".md"),
             lines: self.lines.iter().copied().filter(has_words).collect(),
@@ -120,7 +120,7 @@ pub fn read(address: &str) -> Result<String, Failure> {
             Failure::not_found(format!("the docs have no {address}")).allowed(known.join(", "))
         );
     };
-    let below = sections[first + 1..]
+    let subsections = sections[first + 1..]
         .iter()
         .take_while(|section| section.level > sections[first].level);
     let markdown = |section: &Section| {
@@ -132,7 +132,7 @@ pub fn read(address: &str) -> Result<String, Failure> {
         )
     };
     Ok(std::iter::once(&sections[first])
-        .chain(below)
+        .chain(subsections)
         .map(markdown)
         .collect())
 }

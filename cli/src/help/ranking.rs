@@ -11,7 +11,7 @@ const B: f64 = 0.6;
 const TITLE_REPEATS: usize = 3;
 const SYNONYM_WEIGHT: f64 = 0.8;
 
-const IGNORED: &str = "a about am an and any are as at be by can could do does for from get has have how i if in into is it \
+const STOP_WORDS: &str = "a about am an and any are as at be by can could do does for from get has have how i if in into is it \
     its know me mean more much my need of on or our own platform please s see should so t that the their there this to use \
     used using want was way we what when where which who will with would you your";
 
@@ -36,7 +36,7 @@ const SYNONYMS: &[&str] = &[
 ];
 
 /// Something that can be found.
-pub struct Text<'a> {
+pub struct Document<'a> {
     /// Its title.
     pub title: &'a str,
     /// What it is a part of.
@@ -48,7 +48,7 @@ pub struct Text<'a> {
 }
 
 /// A text that has words of the question.
-pub struct Found {
+pub struct SearchHit {
     /// Its index.
     pub text: usize,
     /// Indexes of its lines, the best first.
@@ -58,12 +58,12 @@ pub struct Found {
 
 /// Removes English endings, so that `stopped`, `stops` and `stop` are one term.
 fn stem(word: &str) -> String {
-    let endings = [("ies", "y"), ("ing", ""), ("ed", ""), ("s", "")];
-    let shortened = endings.iter().find_map(|(ending, instead)| {
+    let suffixes = [("ies", "y"), ("ing", ""), ("ed", ""), ("s", "")];
+    let shortened = suffixes.iter().find_map(|(suffix, replacement)| {
         let rest = word
-            .strip_suffix(ending)
+            .strip_suffix(suffix)
             .filter(|rest| rest.len() >= 3 && !word.ends_with("ss"))?;
-        Some(format!("{rest}{instead}"))
+        Some(format!("{rest}{replacement}"))
     });
     let mut stem = shortened.unwrap_or_else(|| word.to_owned());
     if stem.len() > 3 && stem.ends_with('e') {
@@ -82,12 +82,12 @@ fn stem(word: &str) -> String {
 
 fn terms(text: &str) -> Vec<String> {
     static SORTED: std::sync::LazyLock<Vec<&str>> = std::sync::LazyLock::new(|| {
-        let mut words: Vec<&str> = IGNORED.split(' ').collect();
+        let mut words: Vec<&str> = STOP_WORDS.split(' ').collect();
         words.sort_unstable();
         words
     });
     let text = text.to_lowercase();
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let words = text.split(|character: char| !character.is_ascii_alphanumeric());
     words
         .filter(|word| !word.is_empty() && SORTED.binary_search(word).is_err())
         .map(stem)
@@ -95,25 +95,25 @@ fn terms(text: &str) -> Vec<String> {
 }
 
 /// For each term of the question: it and its synonyms, each weighted by how rare it is.
-fn weighted(question: &str, texts: &[Vec<String>]) -> Vec<Vec<(String, f64)>> {
-    let rarity = |term: &String| {
-        let having = texts.iter().filter(|text| text.contains(term)).count() as f64;
-        (1.0 + (texts.len() as f64 - having + 0.5) / (having + 0.5)).ln()
+fn expand_query(question: &str, texts: &[Vec<String>]) -> Vec<Vec<(String, f64)>> {
+    let idf = |term: &String| {
+        let frequency = texts.iter().filter(|text| text.contains(term)).count() as f64;
+        (1.0 + (texts.len() as f64 - frequency + 0.5) / (frequency + 0.5)).ln()
     };
-    let mut asked = terms(question);
-    asked.sort();
-    asked.dedup();
+    let mut query_terms = terms(question);
+    query_terms.sort();
+    query_terms.dedup();
     let with_synonyms = |term: String| {
         let groups = SYNONYMS.iter().map(|group| terms(group));
         let synonyms = groups.filter(|group| group.contains(&term)).flatten();
         let mut all: Vec<_> = synonyms.map(|synonym| (synonym, SYNONYM_WEIGHT)).collect();
         all.push((term, 1.0));
         for (term, weight) in &mut all {
-            *weight *= rarity(term);
+            *weight *= idf(term);
         }
         all
     };
-    asked.into_iter().map(with_synonyms).collect()
+    query_terms.into_iter().map(with_synonyms).collect()
 }
 
 fn bm25(question: &[Vec<(String, f64)>], text: &[String], mean_length: f64) -> f64 {
@@ -136,46 +136,46 @@ fn mean_length<'a>(texts: impl Iterator<Item = &'a Vec<String>>) -> f64 {
 }
 
 /// The texts that have words of the question, the best first.
-pub fn rank(question: &str, texts: &[Text]) -> Vec<Found> {
-    let (mut wholes, mut lines) = (Vec::new(), Vec::new());
+pub fn rank(question: &str, texts: &[Document]) -> Vec<SearchHit> {
+    let (mut documents, mut lines) = (Vec::new(), Vec::new());
     for text in texts {
         let (title, context) = (terms(text.title), terms(text.context));
-        let own: Vec<Vec<String>> = text.lines.iter().map(|line| terms(line)).collect();
-        wholes.push(
+        let line_terms: Vec<Vec<String>> = text.lines.iter().map(|line| terms(line)).collect();
+        documents.push(
             [
-                own.concat(),
+                line_terms.concat(),
                 vec![title.clone(); TITLE_REPEATS].concat(),
                 context.clone(),
             ]
             .concat(),
         );
-        let in_context = own
+        let in_context = line_terms
             .into_iter()
             .map(|line| [line, title.clone(), context.clone()].concat());
         lines.push(in_context.collect::<Vec<_>>());
     }
-    let question = weighted(question, &wholes);
-    let (of_whole, of_line) = (
-        mean_length(wholes.iter()),
+    let question = expand_query(question, &documents);
+    let (mean_document, mean_line) = (
+        mean_length(documents.iter()),
         mean_length(lines.iter().flatten()),
     );
-    let found = texts.iter().enumerate().filter_map(|(index, text)| {
+    let hits = texts.iter().enumerate().filter_map(|(index, text)| {
         let scores = lines[index]
             .iter()
-            .map(|line| bm25(&question, line, of_line));
+            .map(|line| bm25(&question, line, mean_line));
         let mut scores: Vec<(usize, f64)> = scores
             .enumerate()
             .filter(|(_, score)| *score > 0.0)
             .collect();
         scores.sort_by(|(_, one), (_, other)| other.total_cmp(one));
         let (_, best) = *scores.first()?;
-        Some(Found {
+        Some(SearchHit {
             text: index,
             lines: scores.into_iter().map(|(line, _)| line).collect(),
-            score: (bm25(&question, &wholes[index], of_whole) + best) * text.weight,
+            score: (bm25(&question, &documents[index], mean_document) + best) * text.weight,
         })
     });
-    let mut found: Vec<Found> = found.collect();
-    found.sort_by(|one, other| other.score.total_cmp(&one.score));
-    found
+    let mut hits: Vec<SearchHit> = hits.collect();
+    hits.sort_by(|one, other| other.score.total_cmp(&one.score));
+    hits
 }

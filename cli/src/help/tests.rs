@@ -51,10 +51,10 @@ const QUESTIONS: [(&str, &str); 20] = [
 ];
 
 #[test]
-fn a_newcomers_question_shows_its_answer() {
+fn finds_answers_to_common_questions() {
     let root = Cli::command();
     let missed = QUESTIONS.iter().filter_map(|(question, expected)| {
-        let Answer { sections, commands } = answer(question, &root);
+        let SearchResults { sections, commands } = search(question, &root);
         let sections = sections.into_iter().map(|section| section.address);
         let shown: Vec<String> = sections
             .chain(commands.into_iter().map(|one| one.command))
@@ -65,27 +65,27 @@ fn a_newcomers_question_shows_its_answer() {
 }
 
 #[test]
-fn a_question_about_something_else_has_no_answer() {
+fn unrelated_question_has_no_results() {
     for question in ["how do I bake sourdough bread", "how do I", "???", "如何"] {
-        let Answer { sections, commands } = answer(question, &Cli::command());
+        let SearchResults { sections, commands } = search(question, &Cli::command());
         assert!(sections.is_empty() && commands.is_empty(), "{question}");
     }
 }
 
 #[test]
-fn the_program_contains_every_page_of_the_docs() {
+fn embeds_every_docs_page() {
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs")).unwrap();
     for name in files.map(|file| file.unwrap().file_name().into_string().unwrap()) {
-        let is_in = pages::PAGES.iter().any(|(page, ..)| *page == name);
+        let is_embedded = pages::PAGES.iter().any(|(page, ..)| *page == name);
         assert!(
-            is_in || !name.ends_with(".md"),
+            is_embedded || !name.ends_with(".md"),
             "add {name} to PAGES in cli/src/help/pages.rs"
         );
     }
 }
 
 #[test]
-fn a_page_is_read_whole_and_a_section_with_its_subsections() {
+fn reads_full_page_or_section_with_subsections() {
     for (name, _, content) in pages::PAGES {
         assert_eq!(pages::read(name).unwrap(), *content);
     }

@@ -5,14 +5,14 @@ use agent::process::Environments;
 use agent_core::{Assignment, GrantedDevice, Intent, Key, LaunchOptions, Observation, Workload};
 use agent_runtime::attempt::Attempt;
 use agent_runtime::cache::blobs::{BlobCache, BlobSource, FetchError};
-use agent_runtime::{NodeContext, Places, Progress};
+use agent_runtime::{NodeContext, Progress, WorkloadLayout};
 use agent_telemetry::{CudaIndices, DeviceSource, open};
 use cli_client::{config, random_hex};
 use cli_commands::runs::submit::args::RunArgs;
 use cli_commands::runs::submit::prepare;
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
-use cli_project::dependencies::Declared;
+use cli_project::dependencies::ProjectDependencies;
 use futures::future::BoxFuture;
 use platform_proto::http::RunSpec;
 use std::io;
@@ -24,12 +24,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Environments kept for `--dev`, beside those of the agent: two processes do not evict each other's.
-const ENVIRONMENTS_KEPT: usize = 20;
+const MAX_ENVIRONMENTS: usize = 20;
 
 /// Runs the spec here; exits as the workload does.
 pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
     let home = &config::home()?;
-    let folder = prepare::canonical(&args.folder)?;
+    let folder = prepare::canonical_folder(&args.folder)?;
     let resolved = prepare::resolve(&mut args, &folder)?;
     let spec = prepare::spec(&args, &folder, &resolved)?;
     if spec.image.is_some() {
@@ -45,18 +45,18 @@ pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
     let id = format!("dev-{}", random_hex(4)?);
     let attempt_folder = dev.join(&id);
     std::fs::create_dir_all(&attempt_folder).map_err(on_path("create", &attempt_folder))?;
-    let _removed = Removed(attempt_folder.clone());
+    let _cleanup = RemoveOnDrop(attempt_folder.clone());
     // The attempt works in the folder itself, not in a copy.
     std::os::unix::fs::symlink(&folder, attempt_folder.join("work"))
         .map_err(on_path("create", &attempt_folder))?;
     if spec.requirements_path.is_none() && !args.no_requirements {
-        let found = Declared::of(&folder, resolved.script.as_deref());
+        let found = ProjectDependencies::detect(&folder, resolved.script.as_deref());
         for warning in found.warnings {
             printer.note(&warning);
         }
-        if let Some((_, text)) = found.read {
-            let place = agent_runtime::python::requirements::declared(&attempt_folder);
-            std::fs::write(&place, text).map_err(on_path("write", &place))?;
+        if let Some((_, text)) = found.requirements {
+            let path = agent_runtime::python::requirements::declared_path(&attempt_folder);
+            std::fs::write(&path, text).map_err(on_path("write", &path))?;
         }
     }
     let (devices, cuda_indices) = devices(printer, &spec).await?;
@@ -69,9 +69,9 @@ pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
     start(&attempt, &folder, variables).await
 }
 
-struct Removed(PathBuf);
+struct RemoveOnDrop(PathBuf);
 
-impl Drop for Removed {
+impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
         // Only a log of the installer is in it; what is left is found by the next cleaning hand.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -80,9 +80,9 @@ impl Drop for Removed {
 
 /// There is no store here: a package is never fetched.
 #[derive(Debug)]
-struct NoStore;
+struct EmptyBlobSource;
 
-impl BlobSource for NoStore {
+impl BlobSource for EmptyBlobSource {
     fn read<'a>(
         &'a self,
         sha256: &'a str,
@@ -106,7 +106,7 @@ async fn devices(
     })
     .await
     .map_err(|error| Failure::error(format!("cannot look for devices: {error}")))?;
-    let asked = match (spec.gpu_share_milli, spec.gpus) {
+    let requested = match (spec.gpu_share_milli, spec.gpus) {
         (Some(_), _) => 1,
         (None, gpus) => gpus.map_or(1, |gpus| gpus as usize),
     };
@@ -118,7 +118,7 @@ async fn devices(
     let granted: Vec<GrantedDevice> = found
         .into_iter()
         .filter(|device| fits(&device.model))
-        .take(asked)
+        .take(requested)
         .map(|device| GrantedDevice {
             id: device.id,
             index: device.index,
@@ -129,9 +129,9 @@ async fn devices(
         })
         .collect();
     let explicit = spec.gpus.is_some() || spec.gpu_share_milli.is_some();
-    if explicit && granted.len() < asked {
+    if explicit && granted.len() < requested {
         printer.note(&format!(
-            "this machine has {} of the {asked} GPUs asked for",
+            "this machine has {} of the {requested} GPUs asked for",
             granted.len()
         ));
     }
@@ -204,16 +204,16 @@ async fn variables(
     let sdk = agent::sdk::unpack(&sdk).map_err(on_path("write", &sdk))?;
     let cache = dev.join("environments");
     let environments =
-        Environments::open(cache.clone(), PathBuf::from("python3"), ENVIRONMENTS_KEPT)
+        Environments::open(cache.clone(), PathBuf::from("python3"), MAX_ENVIRONMENTS)
             .map_err(on_path("open", &cache))?;
-    let (events, mut heard) = mpsc::unbounded_channel();
+    let (events, mut receiver) = mpsc::unbounded_channel();
     let progress = Progress::new(attempt.key(), events.clone());
     let built = environments.ensure(attempt, None, &progress);
     tokio::pin!(built);
     let environment = loop {
         tokio::select! {
             built = &mut built => break built.map_err(|failure| Failure::error(failure.message))?,
-            Some(event) = heard.recv() => {
+            Some(event) = receiver.recv() => {
                 if let Observation::Progress { detail } = event.observation {
                     printer.note(&detail);
                 }
@@ -221,8 +221,8 @@ async fn variables(
         }
     };
     let blobs = dev.join("blobs");
-    let blobs =
-        BlobCache::open(blobs.clone(), 0, Arc::new(NoStore)).map_err(on_path("open", &blobs))?;
+    let blobs = BlobCache::open(blobs.clone(), 0, Arc::new(EmptyBlobSource))
+        .map_err(on_path("open", &blobs))?;
     let node = rustix::system::uname()
         .nodename()
         .to_string_lossy()
@@ -233,7 +233,7 @@ async fn variables(
         sdk: sdk.clone(),
         node,
         address: None,
-        link: None,
+        interface: None,
         devices: 0,
         cuda_indices,
         binds: agent_runtime::binds::Binds::default(),
@@ -241,13 +241,13 @@ async fn variables(
         secrets: None,
         api: None,
     };
-    let places = Places {
-        work: &prepare::canonical(&attempt.work())?,
+    let places = WorkloadLayout {
+        work: &prepare::canonical_folder(&attempt.work())?,
         spool: &home.join("spool"),
         sdk: &sdk,
         socket: None,
         secrets: None,
-        link: None,
+        interface: None,
         master: None,
         coordinators: "",
     };
@@ -278,7 +278,7 @@ async fn start(attempt: &Attempt, folder: &Path, variables: Vec<(String, String)
         .find(|(name, _)| name == "PATH")
         .map(|(_, path)| path.clone())
         .unwrap_or_default();
-    let found = find(program, folder, &path);
+    let found = find_program(program, folder, &path);
     let mut command = tokio::process::Command::new(found.unwrap_or_else(|| PathBuf::from(program)));
     command
         .args(arguments)
@@ -300,7 +300,7 @@ async fn start(attempt: &Attempt, folder: &Path, variables: Vec<(String, String)
         tokio::select! {
             ended = child.wait() => {
                 let status = ended.map_err(|error| Failure::error(format!("lost sight of `{program}`: {error}")))?;
-                return Ok(code(status));
+                return Ok(exit_code(status));
             }
             // The terminal has told the workload as well; it decides, and we wait for it.
             _ = tokio::signal::ctrl_c() => {}
@@ -313,7 +313,7 @@ async fn start(attempt: &Attempt, folder: &Path, variables: Vec<(String, String)
 }
 
 /// A bare name is looked up on the workload's PATH, which the environment stands in front of.
-fn find(program: &str, folder: &Path, path: &str) -> Option<PathBuf> {
+fn find_program(program: &str, folder: &Path, path: &str) -> Option<PathBuf> {
     if program.contains('/') {
         return Some(folder.join(program));
     }
@@ -322,7 +322,7 @@ fn find(program: &str, folder: &Path, path: &str) -> Option<PathBuf> {
         .find(|candidate| candidate.is_file())
 }
 
-fn code(status: ExitStatus) -> u8 {
+fn exit_code(status: ExitStatus) -> u8 {
     let code = status
         .code()
         .or_else(|| status.signal().map(|signal| 128 + signal))

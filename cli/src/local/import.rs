@@ -62,9 +62,9 @@ pub async fn run(client: &Client, printer: &Printer, verb: Import) -> Outcome {
     if printer.json {
         import.arg("--json");
     }
-    client.introduce(&mut import);
-    let own = std::env::var("PYTHONPATH").unwrap_or_default();
-    let path = [sdk.display().to_string(), own];
+    client.export_credentials(&mut import);
+    let inherited = std::env::var("PYTHONPATH").unwrap_or_default();
+    let path = [sdk.display().to_string(), inherited];
     import.env("PYTHONPATH", path.join(":").trim_end_matches(':'));
     let status = import.status().await.map_err(|error| {
         Failure::error(format!("cannot start {}: {error}", args.python.display()))

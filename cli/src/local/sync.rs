@@ -3,7 +3,8 @@
 //! SDK's own sender and more than once.
 
 use agent_journal::{
-    Appended, Destination, Dir, Piece, Record, SendError, Sender, Sifted, Writer, writers,
+    Appended, Destination, Dir, JournalChunk, Record, RecordBatch, SendError, Sender, Writer,
+    writers,
 };
 use clap::Args;
 use cli_client::{Client, Global, Payload, config, escape, parse};
@@ -37,11 +38,11 @@ pub struct Sync {
 }
 
 /// How often the server may report another position of a writer before sending fails.
-const CONFLICTS: u32 = 5;
+const MAX_CONFLICTS: u32 = 5;
 
 /// What was sent of one run.
 #[derive(Debug, Default, Serialize)]
-struct Sent {
+struct SyncStats {
     records: u64,
     files: u64,
     refused: u64,
@@ -76,39 +77,39 @@ async fn send(
     spool: &Path,
     only: Option<&str>,
 ) -> Outcome {
-    let mut found = writers(spool).map_err(|error| Failure::error(error.to_string()))?;
-    found.retain(|writer| only.is_none_or(|run| writer.run == run));
-    let mut sent: BTreeMap<String, Sent> = BTreeMap::new();
-    let total: u64 = found.iter().map(Writer::unsent_bytes).sum();
+    let mut pending = writers(spool).map_err(|error| Failure::error(error.to_string()))?;
+    pending.retain(|writer| only.is_none_or(|run| writer.run == run));
+    let mut sent: BTreeMap<String, SyncStats> = BTreeMap::new();
+    let total: u64 = pending.iter().map(Writer::unsent_bytes).sum();
     let Some(client) = client else {
-        for writer in &found {
+        for writer in &pending {
             let unsent = writer.unsent().map_err(on_path("read", &writer.folder))?;
             sent.entry(writer.run.clone()).or_default().records += unsent;
         }
         return report(printer, &sent, spool, "to send");
     };
     let bar = printer.byte_bar(total, "sending");
-    let mut broken = None;
-    for writer in &found {
+    let mut fatal_error = None;
+    for writer in &pending {
         let ended = writer.end_if_dead();
-        let counted = sent.entry(writer.run.clone()).or_default();
+        let stats = sent.entry(writer.run.clone()).or_default();
         let mut destination = HttpDestination {
             client,
             printer,
             writer,
-            sent: counted,
+            sent: stats,
             bar: &bar,
         };
         match destination.deliver().await {
             Ok(()) => {}
-            Err(failure) if is_final(&failure) => {
+            Err(failure) if is_permanent(&failure) => {
                 // Go on with the other runs; the records of this one stay in the spool.
-                counted.refused += 1;
+                stats.refused += 1;
                 printer.note(&format!("{}: {failure}", writer.run));
                 continue;
             }
             Err(failure) => {
-                broken = Some(failure);
+                fatal_error = Some(failure);
                 break;
             }
         }
@@ -119,7 +120,7 @@ async fn send(
     bar.finish_and_clear();
     let refused: u64 = sent.values().map(|sent| sent.refused).sum();
     report(printer, &sent, spool, "sent")?;
-    match broken {
+    match fatal_error {
         Some(failure) if failure.exit == exit::UNAVAILABLE => {
             Err(failure.hint("nothing is lost: run `platform sync` again later"))
         }
@@ -130,14 +131,19 @@ async fn send(
 }
 
 /// Whether repeating the request would fail in the same way.
-fn is_final(failure: &Failure) -> bool {
+fn is_permanent(failure: &Failure) -> bool {
     matches!(
         failure.body.code.as_str(),
         "invalid" | "not-found" | "refused" | "too-large" | "conflict" | "forbidden"
     )
 }
 
-fn report(printer: &Printer, sent: &BTreeMap<String, Sent>, spool: &Path, verb: &str) -> Outcome {
+fn report(
+    printer: &Printer,
+    sent: &BTreeMap<String, SyncStats>,
+    spool: &Path,
+    verb: &str,
+) -> Outcome {
     printer.result(&sent, |_| {
         let lines: Vec<String> = sent
             .iter()
@@ -162,7 +168,7 @@ struct HttpDestination<'a> {
     client: &'a Client,
     printer: &'a Printer,
     writer: &'a Writer,
-    sent: &'a mut Sent,
+    sent: &'a mut SyncStats,
     bar: &'a ProgressBar,
 }
 
@@ -176,11 +182,11 @@ impl HttpDestination<'_> {
         loop {
             match sender.drain(&folder, false, self).await {
                 Ok(()) => return Ok(()),
-                Err(SendError::Conflict { .. }) if conflicts < CONFLICTS => conflicts += 1,
-                Err(SendError::Conflict { why, .. }) => {
+                Err(SendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
+                Err(SendError::Conflict { reason, .. }) => {
                     return Err(Failure::from_server(ErrorBody {
                         code: "conflict".to_owned(),
-                        message: why,
+                        message: reason,
                         ..ErrorBody::default()
                     }));
                 }
@@ -223,14 +229,14 @@ impl HttpDestination<'_> {
 impl Destination for HttpDestination<'_> {
     type Error = Failure;
 
-    async fn upload_files(&mut self, batch: &mut Sifted) -> Result<(), Failure> {
+    async fn upload_files(&mut self, batch: &mut RecordBatch) -> Result<(), Failure> {
         let records: Vec<_> = Record::with_files(&batch.lines).collect();
         for record in records {
             for (address, path) in record.files() {
                 match self.upload_file(&address, &path).await {
-                    Err(failure) if is_final(&failure) && failure.body.code != "forbidden" => {
-                        let why = format!("the bytes of {path:?} were refused: {failure}");
-                        batch.mark_lost(&why, |line| sequence_of(line) == Some(record.sequence));
+                    Err(failure) if is_permanent(&failure) && failure.body.code != "forbidden" => {
+                        let reason = format!("the bytes of {path:?} were refused: {failure}");
+                        batch.mark_lost(&reason, |line| sequence_of(line) == Some(record.sequence));
                         break;
                     }
                     other => other?,
@@ -240,15 +246,16 @@ impl Destination for HttpDestination<'_> {
         Ok(())
     }
 
-    async fn append(&mut self, batch: &mut Sifted) -> Result<Appended, SendError<Failure>> {
+    async fn append(&mut self, batch: &mut RecordBatch) -> Result<Appended, SendError<Failure>> {
         let (run, writer) = (escape(&self.writer.run), escape(&self.writer.name));
         let path = format!("/v1/tracking/{run}/journal?writer={writer}");
         let lines = batch.lines.clone().into();
         let response = self.client.post_bytes(&path, "application/x-ndjson", lines);
         let response: JournalAnswer = match response.await {
             Err(failure) if failure.body.code == "conflict" => {
-                let (why, watermark) = (failure.to_string(), failure.body.watermark.unwrap_or(0));
-                return Err(SendError::Conflict { why, watermark });
+                let (reason, watermark) =
+                    (failure.to_string(), failure.body.watermark.unwrap_or(0));
+                return Err(SendError::Conflict { reason, watermark });
             }
             other => other.map_err(SendError::Destination)?,
         };
@@ -267,15 +274,15 @@ impl Destination for HttpDestination<'_> {
         Ok(Appended { watermark, results })
     }
 
-    fn finish(&mut self, folder: &Dir, piece: &Piece) -> std::io::Result<()> {
-        let (batch, path) = (&piece.sifted, self.writer.folder.join(&piece.name));
+    fn finish(&mut self, folder: &Dir, piece: &JournalChunk) -> std::io::Result<()> {
+        let (batch, path) = (&piece.batch, self.writer.folder.join(&piece.name));
         // Lines that were sent as `lost` are reported in the store's results.
         for skipped in batch.skipped.iter().filter(|line| line.sequence.is_none()) {
             let (line, path) = (piece.line_number(folder, skipped)?, path.display());
             self.sent.refused += 1;
             self.note(&format!(
                 "not recorded: line {line} of {path}: {}",
-                skipped.why
+                skipped.reason
             ));
         }
         self.sent.records += batch.records;

@@ -6,11 +6,11 @@ use super::report::{self, Report};
 use cli_client::{Client, time_zone, with_query};
 use cli_output::failure::{Failure, exit};
 use cli_output::{Printer, amounts};
-use coordinator_admission::Refusal;
+use coordinator_admission::Rejection;
 use coordinator_api::{array_from_http, read_frame, run_from_http};
 use coordinator_core::arrays::Array;
 use coordinator_core::state::State;
-use coordinator_simulation::history::{History, Replayed, compare, propose, replay};
+use coordinator_simulation::history::{History, ReplayResult, compare, propose, replay};
 use platform_proto::http::{HistoryPage, Whoami};
 use platform_spec::duration;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub async fn run(
     quotas: Option<&Path>,
 ) -> Result<u8, Failure> {
     let until_us = amounts::now_us();
-    let since_us = time_zone::moment_us(client, since, until_us).await?;
+    let since_us = time_zone::timestamp_us(client, since, until_us).await?;
     if since_us >= until_us {
         return Err(Failure::usage(format!(
             "--history {since} is not in the past"
@@ -46,7 +46,7 @@ pub async fn run(
         .hint("compare `platform --version` here and there")
     })?;
     let proposed = changes
-        .map(|changes| propose(frame.clone(), &changes).map_err(refused))
+        .map(|changes| propose(frame.clone(), &changes).map_err(invalid_proposal))
         .transpose()?;
     if history.runs.is_empty() {
         return Err(
@@ -60,10 +60,11 @@ pub async fn run(
         .map(|pool| frame.capacity_milli(pool))
         .sum();
     let started = Instant::now();
-    let today = play(printer, "today's quotas", &history, frame.clone(), false);
-    let proposed = proposed.map(|frame| play(printer, "proposed", &history, frame, false));
-    let took_s = started.elapsed().as_secs_f64() / if proposed.is_some() { 2.0 } else { 1.0 };
-    let calibrated = play(printer, "estimates", &history, frame, true);
+    let current = replay_with_progress(printer, "today's quotas", &history, frame.clone(), false);
+    let proposed =
+        proposed.map(|frame| replay_with_progress(printer, "proposed", &history, frame, false));
+    let elapsed_s = started.elapsed().as_secs_f64() / if proposed.is_some() { 2.0 } else { 1.0 };
+    let calibrated = replay_with_progress(printer, "estimates", &history, frame, true);
     let report = Report {
         since_us,
         until_us,
@@ -74,10 +75,10 @@ pub async fn run(
             .iter()
             .filter(|run| run.submitted_us < since_us)
             .count(),
-        comparison: compare(&history, &today, proposed.as_ref(), capacity_milli),
-        refusals: refusals(&today, proposed.as_ref()),
+        comparison: compare(&history, &current, proposed.as_ref(), capacity_milli),
+        refusals: count_rejections(&current, proposed.as_ref()),
         calibration: calibrated.calibration.unwrap_or_default(),
-        times_real_time: (until_us - since_us) as f64 / 1e6 / took_s.max(1e-6),
+        times_real_time: (until_us - since_us) as f64 / 1e6 / elapsed_s.max(1e-6),
     };
     printer.result(&report, |paint| report::comparison(&report, paint))?;
     printer.note(&format!(
@@ -133,18 +134,18 @@ async fn fetch(
     Ok(history)
 }
 
-fn play(
+fn replay_with_progress(
     printer: &Printer,
-    what: &'static str,
+    label: &'static str,
     history: &History,
     frame: State,
     calibrates: bool,
-) -> Replayed {
+) -> ReplayResult {
     let bar = printer.bar(
         history.runs.len() as u64,
         "{msg} {wide_bar} {pos}/{len} runs",
     );
-    bar.set_message(what);
+    bar.set_message(label);
     let replayed = replay(history, frame, calibrates, &mut |progress| {
         bar.set_position(progress.submitted as u64);
     });
@@ -153,20 +154,23 @@ fn play(
 }
 
 /// Reasons for refusals that the proposal adds, with how many runs each concerns.
-fn refusals(today: &Replayed, proposed: Option<&Replayed>) -> BTreeMap<String, usize> {
-    let mut counted = BTreeMap::new();
-    let refused = proposed.map_or(&today.refused, |proposed| &proposed.refused);
-    for (run, why) in refused {
-        if proposed.is_none() || !today.refused.contains_key(run) {
-            *counted.entry(why.clone()).or_default() += 1;
+fn count_rejections(
+    current: &ReplayResult,
+    proposed: Option<&ReplayResult>,
+) -> BTreeMap<String, usize> {
+    let mut counts = BTreeMap::new();
+    let rejected = proposed.map_or(&current.rejected, |proposed| &proposed.rejected);
+    for (run, reason) in rejected {
+        if proposed.is_none() || !current.rejected.contains_key(run) {
+            *counts.entry(reason.clone()).or_default() += 1;
         }
     }
-    counted
+    counts
 }
 
-fn refused(refusal: Refusal) -> Failure {
-    let mut failure = Failure::usage(format!("the proposal is refused: {}", refusal.message));
-    failure.body.allowed = refusal.allowed;
-    failure.body.hint = refusal.hint;
+fn invalid_proposal(rejection: Rejection) -> Failure {
+    let mut failure = Failure::usage(format!("the proposal is refused: {}", rejection.message));
+    failure.body.allowed = rejection.allowed;
+    failure.body.hint = rejection.hint;
     failure
 }

@@ -42,7 +42,7 @@ pub struct Simulate {
     #[command(subcommand)]
     pub trace: Option<Trace>,
     /// Replay what this platform has seen since then: 30d, 12h, 2026-11-01 (the platform's time zone)
-    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub history: Option<String>,
     /// Quotas and settings to replay it with, beside today's: TOML
     #[arg(long, value_name = "FILE", requires = "history")]

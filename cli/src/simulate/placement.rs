@@ -3,7 +3,9 @@
 use clap::Args;
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
-use coordinator_simulation::placement::{Fault, Replay, Tally, read_nodes, read_pods};
+use coordinator_simulation::placement::{
+    PlacementStats, Replay, TraceError, read_nodes, read_pods,
+};
 use serde::Serialize;
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
@@ -44,36 +46,36 @@ pub struct Placement {
 pub fn run(printer: &Printer, args: &Placement) -> Outcome {
     match (&args.order, &args.out) {
         (Some(order), Some(out)) => replay(printer, &args.nodes, &args.pods, order, out),
-        _ => answer(&args.nodes, &args.pods),
+        _ => run_interactive(&args.nodes, &args.pods),
     }
 }
 
 /// Answers arrivals on standard input, each before the next is read.
-fn answer(nodes: &Path, pods: &Path) -> Outcome {
-    let (mut replay, _) = prepared(nodes, pods)?;
+fn run_interactive(nodes: &Path, pods: &Path) -> Outcome {
+    let (mut replay, _) = prepare(nodes, pods)?;
     // Standard output carries the answers alone: a note or a summary would break the protocol.
     replay
-        .answer(std::io::stdin().lock(), std::io::stdout().lock())
+        .serve(std::io::stdin().lock(), std::io::stdout().lock())
         .map_err(|fault| failure(&fault, Path::new("standard input")))?;
     Ok(exit::DONE)
 }
 
 /// Decides all arrivals of a file and writes the decisions to another.
 fn replay(printer: &Printer, nodes: &Path, pods: &Path, order: &Path, out: &Path) -> Outcome {
-    let (mut replay, settled) = prepared(nodes, pods)?;
+    let (mut replay, setup_time) = prepare(nodes, pods)?;
     let arrivals = BufReader::new(open(order)?);
     let decisions = File::create(out).map_err(on_path("write", out))?;
     let started = Instant::now();
     replay
         .replay(arrivals, BufWriter::new(decisions))
         .map_err(|fault| failure(&fault, order))?;
-    let summary = Summary::of(replay.tally(), settled, started.elapsed());
+    let summary = PlacementSummary::new(replay.stats(), setup_time, started.elapsed());
     printer.finish(&summary, |_| summary.text())
 }
 
 /// What a replay came to.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-struct Summary {
+struct PlacementSummary {
     arrivals: u64,
     refused: u64,
     gpus: f64,
@@ -84,16 +86,18 @@ struct Summary {
     decision_us: f64,
 }
 
-impl Summary {
-    fn of(tally: Tally, prepared: Duration, deciding: Duration) -> Self {
+impl PlacementSummary {
+    fn new(tally: PlacementStats, setup_time: Duration, decision_time: Duration) -> Self {
         Self {
             arrivals: tally.arrivals,
-            refused: tally.refused,
+            refused: tally.rejected,
             gpus: tally.capacity_milli as f64 / 1_000.0,
-            arrived_pct: hundredths(tally.arrived_percent()),
-            allocated_pct: hundredths(tally.allocated_percent()),
-            prepared_ms: hundredths(prepared.as_secs_f64() * 1e3),
-            decision_us: hundredths(deciding.as_secs_f64() * 1e6 / tally.arrivals.max(1) as f64),
+            arrived_pct: round_to_hundredths(tally.arrived_percent()),
+            allocated_pct: round_to_hundredths(tally.allocated_percent()),
+            prepared_ms: round_to_hundredths(setup_time.as_secs_f64() * 1e3),
+            decision_us: round_to_hundredths(
+                decision_time.as_secs_f64() * 1e6 / tally.arrivals.max(1) as f64,
+            ),
         }
     }
 
@@ -112,11 +116,11 @@ impl Summary {
     }
 }
 
-fn hundredths(value: f64) -> f64 {
+fn round_to_hundredths(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }
 
-fn prepared(nodes: &Path, pods: &Path) -> Result<(Replay, Duration), Failure> {
+fn prepare(nodes: &Path, pods: &Path) -> Result<(Replay, Duration), Failure> {
     let started = Instant::now();
     let known = read_nodes(BufReader::new(open(nodes)?)).map_err(|fault| failure(&fault, nodes))?;
     let listed =
@@ -131,7 +135,7 @@ fn open(path: &Path) -> Result<File, Failure> {
     })
 }
 
-fn failure(fault: &Fault, path: &Path) -> Failure {
+fn failure(fault: &TraceError, path: &Path) -> Failure {
     let failure = Failure::usage(format!("{}: {fault}", path.display()));
     match fault.hint() {
         Some(hint) => failure.hint(hint),
@@ -155,7 +159,7 @@ mod tests {
         folder
     }
 
-    fn decided(folder: &tempfile::TempDir) -> Outcome {
+    fn run_replay(folder: &tempfile::TempDir) -> Outcome {
         let printer = Printer::new(true, true, cli_output::Colour::Never);
         let path = |name: &str| folder.path().join(name);
         replay(
@@ -168,46 +172,46 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_order_is_decided_into_a_file() {
+    fn writes_all_placements_to_file() {
         let folder = files(NODES, PODS, "p1\np1\n");
-        assert_eq!(decided(&folder), Ok(exit::DONE));
+        assert_eq!(run_replay(&folder), Ok(exit::DONE));
         let written = fs::read_to_string(folder.path().join("out")).expect("decisions");
         assert_eq!(written, "arrival_index,node,gpus\n0,n1,0:600\n1,,\n");
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_the_file_and_what_to_do() {
+    fn input_errors_include_file_and_hint() {
         let folder = files("sn,cpu_milli\n", PODS, "");
-        let failed = decided(&folder).expect_err("a column is missing");
-        assert!(failed.body.message.contains("nodes has no column"));
+        let error = run_replay(&folder).expect_err("a column is missing");
+        assert!(error.body.message.contains("nodes has no column"));
         assert_eq!(
-            failed.body.hint.as_deref(),
+            error.body.hint.as_deref(),
             Some("its columns are sn, cpu_milli")
         );
         let folder = files(NODES, PODS, "p2\n");
-        let failed = decided(&folder).expect_err("an unknown pod");
+        let error = run_replay(&folder).expect_err("an unknown pod");
         assert!(
-            failed
+            error
                 .body
                 .message
                 .ends_with("no pod \"p2\" is in the list of pods")
         );
         fs::remove_file(folder.path().join("order")).expect("there");
-        let failed = decided(&folder).expect_err("a missing file");
-        assert_eq!(failed.exit, exit::NOT_FOUND);
+        let error = run_replay(&folder).expect_err("a missing file");
+        assert_eq!(error.exit, exit::NOT_FOUND);
     }
 
     #[test]
-    fn a_summary_reads_as_a_sentence() {
-        let tally = Tally {
+    fn formats_summary() {
+        let tally = PlacementStats {
             arrivals: 4,
-            refused: 1,
+            rejected: 1,
             capacity_milli: 8_000,
             arrived_milli: 8_800,
             allocated_milli: 7_810,
         };
         let millis = Duration::from_millis;
-        let summary = Summary::of(tally, millis(120), Duration::from_micros(50));
+        let summary = PlacementSummary::new(tally, millis(120), Duration::from_micros(50));
         assert_eq!(
             summary.text(),
             "4 pods asked for 110 % of 8 GPUs, and 97.63 % are allocated; 1 pods fitted nowhere.\n\

@@ -3,7 +3,7 @@
 use cli_client::parse;
 use cli_output::failure::{Failure, read_text};
 use coordinator_core::commands::QuotaChange;
-use coordinator_simulation::history::{Changes, PoolChange};
+use coordinator_simulation::history::{PoolChange, ProposedChanges};
 use platform_spec::{InvalidName, PoolName, PoolOrder, TenantName};
 use serde::Deserialize;
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::path::Path;
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
 struct Proposal {
-    quota: Vec<Line>,
+    quota: Vec<QuotaEntry>,
     tenant: Vec<Tenant>,
     pool: Vec<Pool>,
     policy: Policy,
@@ -19,7 +19,7 @@ struct Proposal {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct QuotaEntry {
     tenant: String,
     pool: String,
     model: Option<String>,
@@ -52,7 +52,7 @@ struct Policy {
 }
 
 /// Reads the file.
-pub fn read(path: &Path) -> Result<Changes, Failure> {
+pub fn read(path: &Path) -> Result<ProposedChanges, Failure> {
     let text = read_text(path)?;
     parse(&text).map_err(|failure| Failure {
         body: platform_proto::http::ErrorBody {
@@ -63,31 +63,31 @@ pub fn read(path: &Path) -> Result<Changes, Failure> {
     })
 }
 
-fn parse(text: &str) -> Result<Changes, Failure> {
+fn parse(text: &str) -> Result<ProposedChanges, Failure> {
     let proposal: Proposal = toml::from_str(text).map_err(|error| {
         Failure::usage(error.to_string().trim_end().to_owned())
             .hint("see the keys with: platform simulate --help")
     })?;
-    let milli = |value: &toml::Value| parse::gpus_milli(&written(value));
-    let named = |error: InvalidName| Failure::usage(error.to_string());
-    let mut changes = Changes::default();
-    for line in &proposal.quota {
-        changes.lines.push(QuotaChange {
-            tenant: TenantName::new(&line.tenant).map_err(named)?,
-            pool: PoolName::new(&line.pool).map_err(named)?,
-            model: line.model.clone(),
-            gpu_milli: Some(milli(&line.gpus)?),
-            limit_milli: line.limit.as_ref().map(milli).transpose()?,
-            lend_milli: line.lend.as_ref().map(milli).transpose()?,
+    let milli = |value: &toml::Value| parse::gpus_milli(&value_text(value));
+    let invalid_name = |error: InvalidName| Failure::usage(error.to_string());
+    let mut changes = ProposedChanges::default();
+    for entry in &proposal.quota {
+        changes.quotas.push(QuotaChange {
+            tenant: TenantName::new(&entry.tenant).map_err(invalid_name)?,
+            pool: PoolName::new(&entry.pool).map_err(invalid_name)?,
+            model: entry.model.clone(),
+            gpu_milli: Some(milli(&entry.gpus)?),
+            limit_milli: entry.limit.as_ref().map(milli).transpose()?,
+            lend_milli: entry.lend.as_ref().map(milli).transpose()?,
         });
     }
     for tenant in &proposal.tenant {
-        let name = TenantName::new(&tenant.name).map_err(named)?;
+        let name = TenantName::new(&tenant.name).map_err(invalid_name)?;
         changes.weights.push((name, tenant.weight));
     }
     for pool in &proposal.pool {
         changes.pools.push(PoolChange {
-            pool: PoolName::new(&pool.name).map_err(named)?,
+            pool: PoolName::new(&pool.name).map_err(invalid_name)?,
             order: pool.order.as_deref().map(order).transpose()?,
             age_bound_ms: pool
                 .age_bound
@@ -110,7 +110,7 @@ fn parse(text: &str) -> Result<Changes, Failure> {
         .as_deref()
         .map(parse::duration_ms)
         .transpose()?;
-    if changes == Changes::default() {
+    if changes == ProposedChanges::default() {
         return Err(Failure::usage("nothing is proposed")
             .allowed("[[quota]], [[tenant]], [[pool]], [policy]")
             .hint("see an example with: platform simulate --help"));
@@ -119,7 +119,7 @@ fn parse(text: &str) -> Result<Changes, Failure> {
 }
 
 /// `8` and `"8"` mean the same, and so does `0.5`.
-fn written(value: &toml::Value) -> String {
+fn value_text(value: &toml::Value) -> String {
     match value {
         toml::Value::String(text) => text.clone(),
         other => other.to_string(),
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_weights_orders_and_policy_are_read() {
+    fn parses_quotas_weights_orders_and_policy() {
         let changes = parse(
             r#"
             [[quota]]
@@ -158,9 +158,9 @@ mod tests {
             "#,
         )
         .expect("a good file");
-        let line = &changes.lines[0];
+        let entry = &changes.quotas[0];
         assert_eq!(
-            (line.gpu_milli, line.limit_milli, line.lend_milli),
+            (entry.gpu_milli, entry.limit_milli, entry.lend_milli),
             (Some(500), Some(8_000), None)
         );
         assert_eq!(changes.weights[0].1, 3);
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn what_is_not_known_is_refused_with_what_is_allowed() {
-        let said: Vec<String> = [
+        let errors: Vec<String> = [
             "",
             "[[quotas]]\ntenant = \"nlp\"",
             "[[quota]]\ntenant = \"nlp\"\npool = \"default\"\ngpus = 1\nborrow = 2",
@@ -182,6 +182,6 @@ mod tests {
         .iter()
         .map(|text| parse(text).expect_err("a refusal").to_string())
         .collect();
-        insta::assert_snapshot!(said.join("\n\n"));
+        insta::assert_snapshot!(errors.join("\n\n"));
     }
 }

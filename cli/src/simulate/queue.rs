@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use cli_client::parse;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Paint, Printer, tables};
-use coordinator_admission::Refusal;
+use coordinator_admission::Rejection;
 use coordinator_simulation::queue::{
     Cluster, PoolSettings, Progress, Report, Trace, simulate, write_schedule,
 };
@@ -16,7 +16,7 @@ use std::time::Instant;
 
 const SECOND_US: f64 = 1e6;
 /// Without turns, a shorter bound lets the longest runs keep the cluster.
-const PLAIN_AGE_BOUND_MS: u64 = 12 * 86_400_000;
+const BASELINE_AGE_BOUND_MS: u64 = 12 * 86_400_000;
 
 const EXAMPLES: &str = "\
 The trace is CSV with the columns job_id,submit,tenant,gpus,duration and optionally user,name,pred; \
@@ -80,21 +80,23 @@ impl Queue {
     /// How the pool of the platform is set.
     fn pool(&self) -> PoolSettings {
         let order = PoolOrder::parse(&self.order);
-        let is_plain = self.policy == Policy::LeastAttained;
+        let is_baseline = self.policy == Policy::LeastAttained;
         PoolSettings {
             order: order.unwrap_or(PoolOrder::LeastAttained),
-            age_bound_ms: self.age_bound_ms.or(is_plain.then_some(PLAIN_AGE_BOUND_MS)),
-            shares_time_across_tenants: !is_plain,
+            age_bound_ms: self
+                .age_bound_ms
+                .or(is_baseline.then_some(BASELINE_AGE_BOUND_MS)),
+            shares_time_across_tenants: !is_baseline,
         }
     }
 }
 
 /// Replays a trace, writes its schedule, prints its figures.
 pub fn run(printer: &Printer, args: &Queue) -> Outcome {
-    let trace = Trace::read(open(&args.jobs)?, &name(&args.jobs)).map_err(refused)?;
-    let cluster = Cluster::read(open(&args.cluster)?, &name(&args.cluster)).map_err(refused)?;
+    let trace = Trace::read(open(&args.jobs)?, &name(&args.jobs)).map_err(usage_error)?;
+    let cluster = Cluster::read(open(&args.cluster)?, &name(&args.cluster)).map_err(usage_error)?;
     let history = match &args.history {
-        Some(path) => Trace::read_history(open(path)?, &name(path)).map_err(refused)?,
+        Some(path) => Trace::read_history(open(path)?, &name(path)).map_err(usage_error)?,
         None => Trace::default(),
     };
     // Open the output before the replay, so that a wrong path fails at once.
@@ -108,8 +110,8 @@ pub fn run(printer: &Printer, args: &Queue) -> Outcome {
     };
     let outcome = simulate(&trace, &cluster, &history, args.pool(), &mut show);
     bar.finish_and_clear();
-    let outcome = outcome.map_err(refused)?;
-    let took_s = started.elapsed().as_secs_f64();
+    let outcome = outcome.map_err(usage_error)?;
+    let elapsed_s = started.elapsed().as_secs_f64();
     let mut out = BufWriter::new(out);
     write_schedule(&mut out, &trace, &cluster, &outcome)
         .and_then(|()| out.flush())
@@ -117,9 +119,9 @@ pub fn run(printer: &Printer, args: &Queue) -> Outcome {
     let report = Report::new(&trace, &cluster, &outcome);
     printer.result(&report, |paint| summary(&report, paint))?;
     printer.note(&format!(
-        "{} simulated in {took_s:.1} s, {:.0} times as fast as they passed; schedule in {}",
+        "{} simulated in {elapsed_s:.1} s, {:.0} times as fast as they passed; schedule in {}",
         duration((report.makespan_s * SECOND_US) as u64),
-        report.makespan_s / took_s.max(1e-6),
+        report.makespan_s / elapsed_s.max(1e-6),
         args.out.display()
     ));
     Ok(exit::DONE)
@@ -140,18 +142,18 @@ fn name(path: &Path) -> String {
     path.display().to_string()
 }
 
-fn refused(refusal: Refusal) -> Failure {
-    let mut failure = Failure::usage(refusal.message);
-    failure.body.allowed = refusal.allowed;
-    failure.body.hint = refusal.hint;
+fn usage_error(rejection: Rejection) -> Failure {
+    let mut failure = Failure::usage(rejection.message);
+    failure.body.allowed = rejection.allowed;
+    failure.body.hint = rejection.hint;
     failure
 }
 
 /// The figures as text: those of the whole cluster, then one row for each tenant.
 fn summary(report: &Report, paint: Paint) -> String {
     let time = |seconds: f64| duration((seconds * SECOND_US) as u64);
-    let per_cent = |share: f64| format!("{:.2} %", share * 100.0);
-    let whole = tables::pairs(&[
+    let percent = |share: f64| format!("{:.2} %", share * 100.0);
+    let totals = tables::pairs(&[
         ("runs", report.runs.to_string()),
         (
             "completion",
@@ -182,7 +184,7 @@ fn summary(report: &Report, paint: Paint) -> String {
             "utilisation",
             format!(
                 "{} of {} GPUs while runs were submitted",
-                per_cent(report.utilisation_of_submit_window),
+                percent(report.utilisation_of_submit_window),
                 report.gpus
             ),
         ),
@@ -190,8 +192,8 @@ fn summary(report: &Report, paint: Paint) -> String {
             "quotas",
             format!(
                 "satisfied at least to {}, violated at most {} of the time",
-                per_cent(report.least_quota_satisfaction),
-                per_cent(report.worst_quota_violation_share)
+                percent(report.least_quota_satisfaction),
+                percent(report.worst_quota_violation_share)
             ),
         ),
     ]);
@@ -207,8 +209,8 @@ fn summary(report: &Report, paint: Paint) -> String {
                 time(tenant.average_queue_s),
                 time(tenant.p99_queue_s),
                 time(tenant.longest_queue_s),
-                per_cent(tenant.quota_satisfaction),
-                per_cent(tenant.quota_violation_share),
+                percent(tenant.quota_satisfaction),
+                percent(tenant.quota_violation_share),
             ]
         })
         .collect();
@@ -227,7 +229,7 @@ fn summary(report: &Report, paint: Paint) -> String {
         rows,
         paint,
     );
-    format!("{}\n\n{}", whole.trim_end(), tenants)
+    format!("{}\n\n{}", totals.trim_end(), tenants)
 }
 
 #[cfg(test)]
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trace_is_replayed_into_a_schedule() {
+    fn replays_trace_and_writes_schedule() {
         let jobs = "job_id,submit,tenant,gpus,duration\nx,0,nlp,8,100\ny,5,nlp,2,10\n";
         let (outcome, schedule) = replay(jobs, CLUSTER);
         assert_eq!(outcome, Ok(exit::DONE));
@@ -271,7 +273,7 @@ mod tests {
 
     #[test]
     fn what_is_wrong_with_a_file_is_said_with_what_is_allowed() {
-        let said = |jobs: &str, cluster: &str| {
+        let error_for = |jobs: &str, cluster: &str| {
             let failure = replay(jobs, cluster).0.expect_err("a refusal");
             assert_eq!(failure.exit, exit::USAGE);
             // The folder differs from one test to the next.
@@ -284,19 +286,19 @@ mod tests {
         };
         let header = "job_id,submit,tenant,gpus,duration\n";
         let all: Vec<String> = [
-            said("", CLUSTER),
-            said("job_id,submit\n", CLUSTER),
-            said(&format!("{header}x,-1,nlp,1,1\n"), CLUSTER),
-            said(&format!("{header}x,0,cv,1,1\n"), CLUSTER),
-            said(&format!("{header}x,0,nlp,9,1\n"), CLUSTER),
-            said(&format!("{header}x,0,nlp,1,1\n"), "{"),
+            error_for("", CLUSTER),
+            error_for("job_id,submit\n", CLUSTER),
+            error_for(&format!("{header}x,-1,nlp,1,1\n"), CLUSTER),
+            error_for(&format!("{header}x,0,cv,1,1\n"), CLUSTER),
+            error_for(&format!("{header}x,0,nlp,9,1\n"), CLUSTER),
+            error_for(&format!("{header}x,0,nlp,1,1\n"), "{"),
         ]
         .into();
         insta::assert_snapshot!(all.join("\n\n"));
     }
 
     #[test]
-    fn a_missing_file_is_named() {
+    fn missing_file_error_includes_path() {
         let failure = open(Path::new("no-such-trace.csv")).expect_err("no such file");
         assert_eq!(failure.exit, exit::NOT_FOUND);
         insta::assert_snapshot!(failure, @r"

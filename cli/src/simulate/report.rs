@@ -1,7 +1,7 @@
 //! A replayed history for people: each tenant's period as it happened and as it would have been.
 
 use cli_output::{Paint, amounts, tables};
-use coordinator_simulation::history::{Calibration, Comparison, Figures, TenantComparison};
+use coordinator_simulation::history::{Calibration, Comparison, PeriodStats, TenantComparison};
 use platform_spec::duration;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -32,13 +32,13 @@ pub struct Report {
 
 /// The whole report.
 pub fn comparison(report: &Report, paint: Paint) -> String {
-    let whole = tables::pairs(&[
+    let header = tables::pairs(&[
         (
             "period",
             format!(
                 "{} to {}, {} GPUs",
-                amounts::moment(report.since_us),
-                amounts::moment(report.until_us),
+                amounts::utc_timestamp(report.since_us),
+                amounts::utc_timestamp(report.until_us),
                 amounts::milli(report.capacity_milli)
             ),
         ),
@@ -66,33 +66,34 @@ pub fn comparison(report: &Report, paint: Paint) -> String {
         tenants.chain(total).collect(),
         paint,
     );
-    let mut text = format!("{}\n\n{table}", whole.trim_end());
+    let mut text = format!("{}\n\n{table}", header.trim_end());
     if report.calibration.scored().0 > 0 {
         text.push('\n');
         text.push_str(&leads(&report.calibration, paint));
     }
-    for (why, runs) in &report.refusals {
-        text.push_str(&format!("\nrefused {runs}: {why}\n"));
+    for (reason, runs) in &report.refusals {
+        text.push_str(&format!("\nrefused {runs}: {reason}\n"));
     }
     text
 }
 
 fn rows(tenant: &TenantComparison, name: String, currency: &str) -> Vec<Vec<String>> {
-    let told = [
+    let scenarios = [
         ("happened", Some(&tenant.happened)),
         ("today's", Some(&tenant.replayed)),
         ("proposed", tenant.proposed.as_ref()),
     ];
-    told.into_iter()
-        .filter_map(|(what, figures)| Some((what, figures?)))
-        .map(|(what, figures)| row(&name, what, figures, currency))
+    scenarios
+        .into_iter()
+        .filter_map(|(scenario, figures)| Some((scenario, figures?)))
+        .map(|(scenario, figures)| row(&name, scenario, figures, currency))
         .collect()
 }
 
-fn row(name: &str, what: &str, figures: &Figures, currency: &str) -> Vec<String> {
+fn row(name: &str, scenario: &str, figures: &PeriodStats, currency: &str) -> Vec<String> {
     vec![
         name.to_owned(),
-        what.to_owned(),
+        scenario.to_owned(),
         figures.runs.to_string(),
         figures.refused.to_string(),
         figures.not_started.to_string(),
@@ -145,11 +146,11 @@ fn leads(calibration: &Calibration, paint: Paint) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_simulation::history::{Comparison, Lead};
+    use coordinator_simulation::history::{Comparison, LeadTimeBucket};
 
     #[test]
     fn what_happened_stands_above_what_would_have() {
-        let figures = |wait_s: u64, preemptions| Figures {
+        let figures = |wait_s: u64, preemptions| PeriodStats {
             runs: 12,
             refused: 0,
             not_started: 1,
@@ -180,7 +181,7 @@ mod tests {
             calibration: Calibration {
                 unknown: 4,
                 open: 1,
-                leads: vec![Lead {
+                leads: vec![LeadTimeBucket {
                     lead: "up to 1 h",
                     estimates: 10,
                     within: 8,

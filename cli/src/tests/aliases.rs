@@ -27,7 +27,7 @@ const RENAMED: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn both_names_parse_alike() {
+fn deprecated_and_current_names_parse_identically() {
     for (line, released, standard) in RENAMED {
         let parse = |name| {
             let line = format!("platform {}", line.replace("{}", name));
@@ -38,7 +38,7 @@ fn both_names_parse_alike() {
 }
 
 #[test]
-fn only_the_long_help_lists_a_released_flag() {
+fn only_long_help_lists_deprecated_flags() {
     let mut root = with_flag_aliases(definition());
     let logs = root.find_subcommand_mut("logs").unwrap();
     assert!(!logs.render_help().to_string().contains("--member"));
@@ -50,6 +50,6 @@ fn only_the_long_help_lists_a_released_flag() {
 fn settings_files_accept_both_names() {
     for key in ["authority", "ca_fingerprint", "linger", "shutdown_delay"] {
         let text = format!("{key} = '1s'");
-        cli_daemon::settings::said("gateway", "gateway.toml".as_ref(), &text).expect(key);
+        cli_daemon::settings::parse("gateway", "gateway.toml".as_ref(), &text).expect(key);
     }
 }

@@ -6,25 +6,25 @@ use clap::Parser;
 
 #[test]
 fn help_of_every_command() {
-    for (path, help) in completion::helps() {
+    for (path, help) in completion::help_texts() {
         insta::assert_snapshot!(format!("help {path}").replace(' ', "_"), help);
     }
 }
 
 #[test]
-fn every_command_takes_its_own_defaults() {
-    for (path, _) in completion::helps() {
+fn every_default_value_is_valid() {
+    for (path, _) in completion::help_texts() {
         let parsed = Cli::try_parse_from(path.split(' '));
-        let refused = parsed.err().filter(|error| {
+        let invalid = parsed.err().filter(|error| {
             use clap::error::ErrorKind::{InvalidValue, ValueValidation};
             matches!(error.kind(), InvalidValue | ValueValidation)
         });
-        assert!(refused.is_none(), "{path}: {}", refused.unwrap());
+        assert!(invalid.is_none(), "{path}: {}", invalid.unwrap());
     }
 }
 
 #[test]
-fn the_reference_page_is_the_binarys_own_help() {
+fn reference_page_matches_help_output() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
     let written = std::fs::read_to_string(page).unwrap_or_default();
     assert!(

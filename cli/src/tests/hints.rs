@@ -5,13 +5,13 @@ use clap::CommandFactory;
 use std::path::{Path, PathBuf};
 
 /// Rust sources below a folder, without what was built.
-pub fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
+pub fn sources(folder: &Path, files: &mut Vec<PathBuf>) {
     let entries = std::fs::read_dir(folder).expect("a folder of the house");
     for path in entries.map(|entry| entry.expect("an entry").path()) {
         if path.is_dir() && !path.ends_with("target") {
-            sources(&path, found);
+            sources(&path, files);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push(path);
+            files.push(path);
         }
     }
 }
@@ -40,8 +40,9 @@ fn unknown_flags(root: &clap::Command, words: &str) -> Vec<String> {
         .take_while(|word| *word != "--" && !word.contains(".py") && !word.contains(".ipynb"))
         .filter_map(|word| word.strip_prefix("--"))
         .map(|word| {
-            let is_of_flag = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
-            let end = word.find(|letter| !is_of_flag(letter));
+            let is_flag_char =
+                |character: char| character.is_ascii_alphanumeric() || character == '-';
+            let end = word.find(|character| !is_flag_char(character));
             &word[..end.unwrap_or(word.len())]
         })
         .filter(|flag| !flag.is_empty() && *flag != "help" && !is_known(flag))
@@ -50,15 +51,15 @@ fn unknown_flags(root: &clap::Command, words: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_flag_that_a_message_tells_to_type_is_one_of_its_command() {
-    let house = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+fn suggested_commands_use_existing_flags() {
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut files = Vec::new();
     for folder in ["agent", "cli", "coordinator"] {
-        sources(&house.join(folder), &mut files);
+        sources(&repository.join(folder), &mut files);
     }
     let mut root = Cli::command();
     root.build();
-    let (mut looked_at, mut wrong) = (0, Vec::new());
+    let (mut checked, mut errors) = (0, Vec::new());
     for file in files {
         let text = std::fs::read_to_string(&file).expect("a source is text");
         // Long examples continue on the next line after a backslash.
@@ -71,15 +72,15 @@ fn every_flag_that_a_message_tells_to_type_is_one_of_its_command() {
             if root.find_subcommand(first).is_none() {
                 continue;
             }
-            looked_at += 1;
+            checked += 1;
             for flag in unknown_flags(&root, words) {
-                wrong.push(format!(
+                errors.push(format!(
                     "{}: --{flag} in `platform {words}`",
                     file.display()
                 ));
             }
         }
     }
-    assert!(looked_at > 100, "{looked_at} commands were found");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(checked > 100, "{checked} commands were found");
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_changes_a_watched_file_in_every_kind_of_checkout() {
+    fn commit_changes_watched_file_in_every_checkout_type() {
         let repository = Repository::new("kinds");
         let root = &repository.0;
         assert_commit_is_noticed(root);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_commit_is_omitted_if_it_could_become_stale() {
+    fn omits_commit_that_could_become_stale() {
         let repository = Repository::new("stale");
         run(&repository.0, "pack-refs --all");
         fs::remove_dir_all(repository.0.join(".git/logs")).unwrap();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_archive_inside_another_repository_has_no_commit() {
+    fn source_archive_ignores_enclosing_repository() {
         let repository = Repository::new("archive");
         let unpacked = repository.0.join("unpacked");
         fs::create_dir(&unpacked).unwrap();

@@ -1,19 +1,19 @@
 //! The settings and hardware that admission reads.
 
-use crate::hardware::Makes;
+use crate::hardware::NodeShapes;
 use crate::quotas::{Tenant, TenantTree};
 use platform_spec::{Policy, Pool, PoolName, Role};
 use std::collections::BTreeMap;
 
 /// What admission may look at: the parts of the state that rules speak of.
 #[derive(Debug, Clone, Copy)]
-pub struct Surroundings<'a> {
+pub struct AdmissionContext<'a> {
     /// Policy in force.
     pub policy: &'a Policy,
     /// Pools.
     pub pools: &'a BTreeMap<PoolName, Pool>,
     /// Makes of nodes in each pool that has any.
-    pub makes: &'a BTreeMap<PoolName, Makes>,
+    pub shapes: &'a BTreeMap<PoolName, NodeShapes>,
     /// Every tenant.
     pub tenants: &'a TenantTree,
     /// Tenant to be charged.
@@ -23,9 +23,9 @@ pub struct Surroundings<'a> {
     pub role: Option<Role>,
 }
 
-impl Surroundings<'_> {
+impl AdmissionContext<'_> {
     /// The same, asked by somebody of this role.
-    pub fn asked_by(self, role: Option<Role>) -> Self {
+    pub fn with_role(self, role: Option<Role>) -> Self {
         Self { role, ..self }
     }
 }

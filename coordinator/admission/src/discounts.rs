@@ -1,6 +1,6 @@
 //! Which discount applies to a run.
 
-use crate::quotas::{TenantTree, tenant_and_above};
+use crate::quotas::{TenantTree, tenant_and_ancestors};
 use platform_spec::{Policy, TenantName, WorkloadSpec};
 
 /// Whom a discount or a cost centre is for.
@@ -39,7 +39,7 @@ pub fn discount_percent(
     for (selector, percent) in &policy.finance.discounts {
         let matches = match Selector::parse(selector) {
             Some(Selector::Tenant(name)) => {
-                tenant_and_above(tenants, tenant).any(|above| above.name.as_str() == name)
+                tenant_and_ancestors(tenants, tenant).any(|ancestor| ancestor.name.as_str() == name)
             }
             Some(Selector::Priority(class)) => spec.priority_class.as_deref() == Some(class),
             Some(Selector::Tag(..)) | None => false,

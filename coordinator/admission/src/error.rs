@@ -4,18 +4,18 @@ use platform_spec::InvalidValue;
 use serde::{Deserialize, Serialize};
 
 /// Refuses unless something holds.
-pub fn ensure(holds: bool, refusal: impl FnOnce() -> Refusal) -> Result<(), Refusal> {
-    match holds {
+pub fn ensure(condition: bool, rejection: impl FnOnce() -> Rejection) -> Result<(), Rejection> {
+    match condition {
         true => Ok(()),
-        false => Err(refusal()),
+        false => Err(rejection()),
     }
 }
 
 /// Why a command was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct Rejection {
     /// For programs.
-    pub kind: RefusalKind,
+    pub kind: RejectionKind,
     /// What was wrong, with the value given. Lower case, no final dot.
     pub message: String,
     /// What would have been accepted.
@@ -27,7 +27,7 @@ pub struct Refusal {
 /// Coarse class of a refusal; the API maps it to a status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RefusalKind {
+pub enum RejectionKind {
     /// The value itself is wrong.
     Invalid,
     /// A guardrail, quota or capacity says no.
@@ -38,9 +38,9 @@ pub enum RefusalKind {
     Conflict,
 }
 
-impl Refusal {
+impl Rejection {
     /// A refusal of this kind.
-    pub fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
+    pub fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
         Self {
             kind,
             message: message.into(),
@@ -51,12 +51,12 @@ impl Refusal {
 
     /// An invalid value.
     pub fn invalid(message: impl Into<String>) -> Self {
-        Self::new(RefusalKind::Invalid, message)
+        Self::new(RejectionKind::Invalid, message)
     }
 
     /// A rule says no.
     pub fn refused(message: impl Into<String>) -> Self {
-        Self::new(RefusalKind::Refused, message)
+        Self::new(RejectionKind::Refused, message)
     }
 
     /// Adds what is allowed.
@@ -72,7 +72,7 @@ impl Refusal {
     }
 }
 
-impl From<InvalidValue> for Refusal {
+impl From<InvalidValue> for Rejection {
     fn from(error: InvalidValue) -> Self {
         Self {
             allowed: error.allowed,

@@ -26,7 +26,7 @@ mod tests {
     use super::gpus;
 
     #[test]
-    fn thousandths_read_as_people_write_them() {
+    fn formats_thousandths_as_decimal() {
         let table = [
             (0, "0"),
             (1_000, "1"),

@@ -51,15 +51,15 @@ pub struct DeviceDescription {
     /// Not a real GPU.
     pub simulated: bool,
     /// What it is wired to.
-    #[serde(default, skip_serializing_if = "DeviceWiring::is_unknown")]
-    pub wiring: DeviceWiring,
+    #[serde(default, skip_serializing_if = "DeviceTopology::is_unknown")]
+    pub wiring: DeviceTopology,
 }
 
 /// What a device shares with others of its node, from the fastest way between them to the slowest.
 /// Devices with equal numbers share the thing; absent: not known. The levels are those of
 /// `nvmlDeviceGetTopologyCommonAncestor` and of the NVLink calls in the NVML API reference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-pub struct DeviceWiring {
+pub struct DeviceTopology {
     /// Devices that reach each other over NVLink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nvlink_island: Option<u32>,
@@ -71,7 +71,7 @@ pub struct DeviceWiring {
     pub numa_node: Option<u32>,
 }
 
-impl DeviceWiring {
+impl DeviceTopology {
     /// Whether nothing is known.
     pub fn is_unknown(&self) -> bool {
         *self == Self::default()
@@ -84,12 +84,12 @@ impl DeviceWiring {
 }
 
 /// How many nodes there are of each [`NodeDescription::make`].
-pub type Makes = BTreeMap<Arc<NodeDescription>, u32>;
+pub type NodeShapes = BTreeMap<Arc<NodeDescription>, u32>;
 
 impl NodeDescription {
     /// The same without what tells like nodes apart: nodes of one make can hold the same when empty.
-    pub fn make(&self) -> Self {
-        let nameless = DeviceId("".into());
+    pub fn shape(&self) -> Self {
+        let empty_id = DeviceId("".into());
         Self {
             name: NodeName::any(),
             boot_id: String::new(),
@@ -101,9 +101,9 @@ impl NodeDescription {
                 .devices
                 .iter()
                 .map(|device| DeviceDescription {
-                    id: nameless.clone(),
+                    id: empty_id.clone(),
                     index: 0,
-                    wiring: DeviceWiring::default(),
+                    wiring: DeviceTopology::default(),
                     ..device.clone()
                 })
                 .collect(),

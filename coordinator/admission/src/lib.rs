@@ -12,8 +12,8 @@ pub mod quotas;
 pub mod releases;
 pub mod runs;
 
-pub use context::Surroundings;
+pub use context::AdmissionContext;
 pub use discounts::{Selector, discount_percent};
-pub use error::{Refusal, RefusalKind, ensure};
+pub use error::{Rejection, RejectionKind, ensure};
 pub use format::{gpus, list};
-pub use hardware::{DeviceDescription, DeviceWiring, Makes, NodeDescription};
+pub use hardware::{DeviceDescription, DeviceTopology, NodeDescription, NodeShapes};

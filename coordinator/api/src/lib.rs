@@ -16,7 +16,7 @@ mod serving;
 mod support;
 pub mod tracking;
 
-pub use cluster::members::found;
+pub use cluster::members::bootstrap;
 pub use routes::reference::reference;
 pub use routes::router::{ExtraRoutes, router};
 pub use runs::convert::history::{array_from_http, run_from_http};

@@ -29,7 +29,7 @@ pub use crate::support::commands::*;
 pub use crate::tenants::commands::*;
 
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use serde::{Deserialize, Serialize};
 
 /// One entry of the log: who asked for what, when.
@@ -57,7 +57,7 @@ macro_rules! commands {
         }
 
         impl Command {
-            fn as_applied(&self) -> &dyn Applied {
+            fn as_applied(&self) -> &dyn CommandHandler {
                 match self {
                     $(Self::$name(command) => command,)*
                     Self::Tick => &Tick,
@@ -140,8 +140,8 @@ commands! {
     AcceptInvitation(AcceptInvitation) = "invitation.accept",
     NoteLogin(NoteLogin) = "user.login",
     NoteTokenUses(NoteTokenUses) = "token.use",
-    SetSignOn(SetSignOn) = "sign-on.set",
-    SignOn(SignOn) = "sign-on.login",
+    SetSignOn(SetSso) = "sign-on.set",
+    SignOn(SsoLogin) = "sign-on.login",
     RenewAccount(RenewAccount) = "sign-on.renew",
     EndAccess(EndAccess) = "sign-on.end",
     LinkAccount(LinkAccount) = "sign-on.link",
@@ -182,7 +182,7 @@ impl Command {
         self.as_applied().feature_level()
     }
 
-    pub(crate) fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+    pub(crate) fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         self.as_applied().apply(state, actor)
     }
 

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
 /// The ranges of IANA's special-purpose registries that are not globally reachable, and multicast.
-static INNER: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
+static INTERNAL_NETWORKS: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
     let ranges = [
         "0.0.0.0/8",
         "10.0.0.0/8",
@@ -42,7 +42,7 @@ static INNER: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
 });
 
 /// The IPv4 address that an IPv4-mapped or NAT64 address leads to; any other address as it is.
-fn effective(address: IpAddr) -> IpAddr {
+fn effective_address(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V6(v6) if v6.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
             let [.., a, b, c, d] = v6.octets();
@@ -58,7 +58,9 @@ fn effective(address: IpAddr) -> IpAddr {
 ///
 /// It is neither, or it has host bits: `10.1.2.3/8` may be meant to allow far less than it would.
 pub fn parse_network(text: &str) -> Result<String, DeliveryError> {
-    let single = text.parse().map(|address| IpNet::from(effective(address)));
+    let single = text
+        .parse()
+        .map(|address| IpNet::from(effective_address(address)));
     let network = single.or_else(|_| text.parse::<IpNet>()).map_err(|_| {
         DeliveryError::new(format!("{text:?} is no IP address and no network"))
             .hint("write it as 10.2.0.7, 10.2.0.0/16 or fd00::/8; host names cannot be allowed")
@@ -87,11 +89,12 @@ impl AllowedNetworks {
 
     /// Whether a request may go to this address. A webhook's URL is a secret, so public addresses need TLS.
     pub(crate) fn check(&self, address: IpAddr, is_tls: bool) -> Result<(), DeliveryError> {
-        let address = effective(address);
-        let contains = |networks: &[IpNet]| networks.iter().any(|one| one.contains(&address));
+        let address = effective_address(address);
+        let contains =
+            |networks: &[IpNet]| networks.iter().any(|network| network.contains(&address));
         if contains(&self.0) {
             Ok(())
-        } else if contains(&INNER) {
+        } else if contains(&INTERNAL_NETWORKS) {
             let message = format!("{address} is an address of the inner network");
             Err(DeliveryError::new(message).hint(format!(
                 "an administrator can allow it with: platform notifications allow {address}"
@@ -116,12 +119,12 @@ mod tests {
     }
 
     #[test]
-    fn inner_addresses_are_refused_in_every_form() {
-        let inner = "0.0.0.0 127.0.0.1 127.255.255.254 10.1.2.3 172.16.0.1 172.31.255.255 192.168.1.1 \
+    fn rejects_internal_addresses_in_every_form() {
+        let internal = "0.0.0.0 127.0.0.1 127.255.255.254 10.1.2.3 172.16.0.1 172.31.255.255 192.168.1.1 \
             169.254.1.1 100.64.0.1 100.127.255.255 198.19.0.1 224.0.0.1 255.255.255.255 :: ::1 fe80::1 fc00::1 \
             fd12::1 fec0::1 ff02::1 ::ffff:127.0.0.1 ::ffff:10.0.0.1 ::10.0.0.1 ::ffff:0:a00:1 64:ff9b::a00:1 \
             64:ff9b:1::1 2002:a00:1:: 2001::1";
-        for address in inner.split_whitespace() {
+        for address in internal.split_whitespace() {
             assert!(!may_reach(&[], address), "{address}");
         }
         let public = "9.255.255.255 11.0.0.0 172.15.255.255 172.32.0.0 100.63.255.255 100.128.0.0 223.255.255.255 \
@@ -132,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn an_allowed_network_opens_only_its_own_addresses() {
+    fn allowed_network_permits_only_its_addresses() {
         let allowed = ["10.2.0.0/16", "fd00::/8"];
         for address in ["10.2.0.7", "::ffff:10.2.0.7", "fd00::1"] {
             assert!(may_reach(&allowed, address), "{address}");
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_has_one_spelling() {
+    fn normalizes_networks_to_cidr() {
         for (text, network) in [
             ("10.2.0.7", "10.2.0.7/32"),
             ("::ffff:10.2.0.7", "10.2.0.7/32"),

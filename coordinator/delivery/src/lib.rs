@@ -20,7 +20,7 @@ use signature::SigningKey;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Longest time for one try, with its name look-ups and redirects.
-const TRY_WITHIN: Duration = Duration::from_secs(20);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What administrators have set for all destinations.
 #[derive(Default)]
@@ -71,10 +71,10 @@ impl Destination {
     /// It is malformed, its name does not resolve, its addresses are not allowed, or there is no mail server.
     pub async fn check(&self, settings: &Settings) -> Result<String, DeliveryError> {
         match self {
-            Self::Slack { url } => in_time(webhook::check(url, &settings.allowed)).await,
+            Self::Slack { url } => with_timeout(webhook::check(url, &settings.allowed)).await,
             Self::Webhook { url, secret } => {
                 SigningKey::parse(secret)?;
-                in_time(webhook::check(url, &settings.allowed)).await
+                with_timeout(webhook::check(url, &settings.allowed)).await
             }
             Self::Email { address } => {
                 let address = mail::parse_address(address)?;
@@ -97,7 +97,7 @@ pub async fn deliver(
     let mut headers = vec![("webhook-id", message.key.clone())];
     let (url, body) = match destination {
         Destination::Email { address } => {
-            return in_time(settings.mail_server()?.send(address, message)).await;
+            return with_timeout(settings.mail_server()?.send(address, message)).await;
         }
         Destination::Slack { url } => (url, message.slack_json()),
         Destination::Webhook { url, secret } => {
@@ -111,13 +111,14 @@ pub async fn deliver(
             (url, body)
         }
     };
-    in_time(webhook::post(url, &settings.allowed, &headers, body.into())).await
+    with_timeout(webhook::post(url, &settings.allowed, &headers, body.into())).await
 }
 
-async fn in_time<T>(
+async fn with_timeout<T>(
     work: impl Future<Output = Result<T, DeliveryError>>,
 ) -> Result<T, DeliveryError> {
-    let late = || DeliveryError::new(format!("no answer within {} s", TRY_WITHIN.as_secs()));
-    let ended = tokio::time::timeout(TRY_WITHIN, work).await;
-    ended.map_err(|_| late())?
+    let timeout_error =
+        || DeliveryError::new(format!("no answer within {} s", DELIVERY_TIMEOUT.as_secs()));
+    let result = tokio::time::timeout(DELIVERY_TIMEOUT, work).await;
+    result.map_err(|_| timeout_error())?
 }

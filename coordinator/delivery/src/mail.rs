@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The limit of RFC 5321 for an address. Host names are shorter.
-const LONGEST_SETTING_BYTES: usize = 254;
+const MAX_SETTING_BYTES: usize = 254;
 
 /// An SMTP server. It holds a password, so it has no `Debug`.
 pub struct MailServer {
@@ -46,10 +46,12 @@ impl MailServer {
     pub fn check(&self) -> Result<(), DeliveryError> {
         let (user, password) = self.login.clone().unwrap_or_default();
         let lengths = [self.host.len(), self.from.len(), user.len()];
-        if lengths.iter().any(|bytes| *bytes > LONGEST_SETTING_BYTES) || password.len() > 4096 {
-            return Err(DeliveryError::new("a setting of the mail server is too long").hint(format!(
-                "host, sender and user may have {LONGEST_SETTING_BYTES} bytes, the password 4096"
-            )));
+        if lengths.iter().any(|bytes| *bytes > MAX_SETTING_BYTES) || password.len() > 4096 {
+            return Err(
+                DeliveryError::new("a setting of the mail server is too long").hint(format!(
+                    "host, sender and user may have {MAX_SETTING_BYTES} bytes, the password 4096"
+                )),
+            );
         }
         let is_host = self.host.parse::<IpAddr>().is_ok()
             || matches!(url::Host::parse(&self.host), Ok(url::Host::Domain(_)));
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_email_has_the_same_bytes_and_a_title_adds_no_header() {
+    fn email_is_deterministic_and_prevents_header_injection() {
         let message = Message {
             key: "msg_1".to_owned(),
             at_us: 0,
@@ -161,17 +163,21 @@ mod tests {
     }
 
     #[test]
-    fn wrong_settings_are_refused_with_their_cause() {
-        let refusal = |change: fn(&mut MailServer)| {
+    fn rejects_invalid_settings_with_reason() {
+        let error_for = |change: fn(&mut MailServer)| {
             let mut server = server();
             change(&mut server);
             server.check().unwrap_err().message
         };
         assert_eq!(server().check(), Ok(()));
-        assert!(refusal(|one| one.security = "none".into()).contains("clear text"));
-        assert!(refusal(|one| one.security = "ssl".into()).contains("not known"));
-        assert!(refusal(|one| one.host = "smtp.example.com:587".into()).contains("no host"));
-        assert!(refusal(|one| one.from = "platform".into()).contains("no e-mail address"));
+        assert!(error_for(|settings| settings.security = "none".into()).contains("clear text"));
+        assert!(error_for(|settings| settings.security = "ssl".into()).contains("not known"));
+        assert!(
+            error_for(|settings| settings.host = "smtp.example.com:587".into()).contains("no host")
+        );
+        assert!(
+            error_for(|settings| settings.from = "platform".into()).contains("no e-mail address")
+        );
         assert!(parse_address("ana@example.com, bob@example.com").is_err());
     }
 }

@@ -59,7 +59,7 @@ impl Message {
     }
 
     pub(crate) fn slack_json(&self) -> String {
-        let text = chat_text(&self.plain_text());
+        let text = escape_chat_text(&self.plain_text());
         json!({"text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false})
             .to_string()
     }
@@ -85,7 +85,7 @@ fn timestamp(at_us: u64) -> String {
 
 /// Keeps users' text from mentioning people or hiding a link. Slack needs the three entities. Other chats ignore
 /// `mrkdwn`, and would act on `@channel` and `[words](url)`.
-fn chat_text(text: &str) -> String {
+fn escape_chat_text(text: &str) -> String {
     let mut escaped = String::new();
     let mut previous = ' ';
     for character in text.chars() {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_lists_its_notices_and_says_how_many_were_dropped() {
+    fn plain_text_lists_notices_and_dropped_count() {
         assert_eq!(message(&["a"], 0).plain_text(), "a\ndetails");
         assert_eq!(
             message(&["a", "b"], 3).plain_text(),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_mention_anybody_or_hide_a_link_in_a_chat() {
+    fn slack_text_escapes_mentions_and_links() {
         let body = message(&["<!channel> & @here [a](b) \"c\""], 0).slack_json();
         let body: Value = serde_json::from_str(&body).unwrap();
         let expected = "&lt;!channel&gt; &amp; @\u{200b}here [a]\u{200b}(b) \"c\"\ndetails";
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_webhook_gets_each_notice_with_its_time() {
+    fn webhook_json_includes_notices_with_timestamps() {
         let body: Value = serde_json::from_str(&message(&["<a>"], 0).webhook_json()).unwrap();
         let notice = json!({
             "topic": "run-ended", "subject": "run-1", "title": "<a>", "text": "details",

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_signature_equals_that_of_the_reference_libraries() {
+    fn signature_matches_reference_libraries() {
         let key = SigningKey::parse("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\r\n").unwrap();
         let (id, body) = ("msg_p5jXN8AQM9LWM0D4loKWxJek", r#"{"test": 2432232314}"#);
         assert_eq!(
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_or_malformed_secret_is_refused_without_being_shown() {
+    fn rejects_invalid_secret_without_leaking_it() {
         for secret in ["c2hvcnQ=", "correct-horse-battery-staple-and-more"] {
             let error = SigningKey::parse(secret).err().unwrap();
             assert!(!format!("{error:?}").contains(secret));

@@ -10,7 +10,7 @@ use http::header::{CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
 use http::response::Parts;
 use http::{Request, StatusCode};
 use http_body_util::Full;
-use platform_transport::{outside_config, request_once};
+use platform_transport::{external_client_config, request_once};
 use rustls::pki_types::ServerName;
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -20,17 +20,17 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 
-const MOST_REDIRECTS: usize = 3;
-const LONGEST_URL_BYTES: usize = 2_000;
+const MAX_REDIRECTS: usize = 3;
+const MAX_URL_BYTES: usize = 2_000;
 /// For each address, so that a silent one leaves time for the next.
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-static TLS: LazyLock<TlsConnector> = LazyLock::new(|| Arc::new(outside_config()).into());
+static TLS: LazyLock<TlsConnector> = LazyLock::new(|| Arc::new(external_client_config()).into());
 
 /// Reads a URL, which may be relative to the one that has redirected to it.
 fn parse(text: &str, base: Option<&Url>) -> Result<Url, DeliveryError> {
-    let invalid = |why: &dyn Display| {
-        DeliveryError::new(format!("the URL is not valid: {why}"))
+    let invalid = |reason: &dyn Display| {
+        DeliveryError::new(format!("the URL is not valid: {reason}"))
             .hint("write it as https://HOST/PATH")
     };
     let url = Url::options().base_url(base).parse(text);
@@ -39,10 +39,8 @@ fn parse(text: &str, base: Option<&Url>) -> Result<Url, DeliveryError> {
         Err(invalid(&"it begins with neither https:// nor http://"))
     } else if !url.username().is_empty() || url.password().is_some() {
         Err(invalid(&"it contains a user or password"))
-    } else if url.as_str().len() > LONGEST_URL_BYTES {
-        Err(invalid(&format!(
-            "it has more than {LONGEST_URL_BYTES} bytes"
-        )))
+    } else if url.as_str().len() > MAX_URL_BYTES {
+        Err(invalid(&format!("it has more than {MAX_URL_BYTES} bytes")))
     } else {
         Ok(url)
     }
@@ -58,28 +56,28 @@ fn host(url: &Url) -> &str {
     url.host_str().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-fn failed(url: &Url, what: &str, error: &dyn Display) -> DeliveryError {
-    DeliveryError::new(format!("{what} {}: {error}", authority(url)))
+fn failed(url: &Url, context: &str, error: &dyn Display) -> DeliveryError {
+    DeliveryError::new(format!("{context} {}: {error}", authority(url)))
 }
 
 /// The addresses of a URL that may be reached: at least one.
 async fn resolve(url: &Url, allowed: &AllowedNetworks) -> Result<Vec<SocketAddr>, DeliveryError> {
     let port = url.port_or_known_default().unwrap_or_default();
-    let found = lookup_host((host(url), port)).await;
-    let found = found.map_err(|error| failed(url, "cannot resolve", &error))?;
-    let mut refusal = failed(url, "cannot resolve", &"it has no address");
+    let resolved = lookup_host((host(url), port)).await;
+    let resolved = resolved.map_err(|error| failed(url, "cannot resolve", &error))?;
+    let mut rejection = failed(url, "cannot resolve", &"it has no address");
     let mut passed = Vec::new();
-    for address in found {
+    for address in resolved {
         match allowed.check(address.ip(), url.scheme() == "https") {
             Ok(()) => passed.push(address),
             Err(error) => {
-                refusal = failed(url, "may not connect to", &error);
-                refusal.hint = error.hint;
+                rejection = failed(url, "may not connect to", &error);
+                rejection.hint = error.hint;
             }
         }
     }
     if passed.is_empty() {
-        Err(refusal)
+        Err(rejection)
     } else {
         Ok(passed)
     }
@@ -95,7 +93,7 @@ pub async fn check(url: &str, allowed: &AllowedNetworks) -> Result<String, Deliv
 async fn connect(url: &Url, allowed: &AllowedNetworks) -> Result<TcpStream, DeliveryError> {
     let mut last_error = std::io::ErrorKind::TimedOut;
     for address in resolve(url, allowed).await? {
-        match tokio::time::timeout(CONNECT_WITHIN, TcpStream::connect(address)).await {
+        match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last_error = error.kind(),
             Err(_) => {}
@@ -121,10 +119,10 @@ async fn post_once(
     let request = request.map_err(|error| failed(url, "cannot write the request to", &error))?;
     let stream = connect(url, allowed).await?;
     let response = if url.scheme() == "https" {
-        let no_tls = |error: &dyn Display| failed(url, "no TLS connection to", error);
-        let name = ServerName::try_from(host(url).to_owned()).map_err(|error| no_tls(&error))?;
+        let tls_error = |error: &dyn Display| failed(url, "no TLS connection to", error);
+        let name = ServerName::try_from(host(url).to_owned()).map_err(|error| tls_error(&error))?;
         let stream = TLS.connect(name, stream).await;
-        request_once(stream.map_err(|error| no_tls(&error))?, request).await
+        request_once(stream.map_err(|error| tls_error(&error))?, request).await
     } else {
         request_once(stream, request).await
     };
@@ -142,10 +140,13 @@ pub async fn post(
     body: Bytes,
 ) -> Result<(), DeliveryError> {
     let mut url = parse(url, None)?;
-    for _ in 0..=MOST_REDIRECTS {
+    for _ in 0..=MAX_REDIRECTS {
         let response = post_once(&url, allowed, headers, body.clone()).await?;
         let location = response.headers.get(LOCATION);
-        match (response.status, location.and_then(|one| one.to_str().ok())) {
+        match (
+            response.status,
+            location.and_then(|value| value.to_str().ok()),
+        ) {
             (status, _) if status.is_success() => return Ok(()),
             (StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT, Some(location)) => {
                 url = parse(location, Some(&url))?;
@@ -156,7 +157,7 @@ pub async fn post(
             }
         }
     }
-    let message = format!("the URL redirects more than {MOST_REDIRECTS} times");
+    let message = format!("the URL redirects more than {MAX_REDIRECTS} times");
     Err(DeliveryError::new(message))
 }
 
@@ -176,14 +177,14 @@ mod tests {
     }
 
     impl Server {
-        async fn start(host: &str, answers: &[&str]) -> Self {
+        async fn start(host: &str, responses: &[&str]) -> Self {
             let listener = TcpListener::bind((host, 0)).await.unwrap();
             let address = listener.local_addr().unwrap();
             let requests = Arc::<Mutex<Vec<String>>>::default();
-            let answers: Vec<String> = answers.iter().map(ToString::to_string).collect();
+            let responses: Vec<String> = responses.iter().map(ToString::to_string).collect();
             let seen = Arc::clone(&requests);
             tokio::spawn(async move {
-                for answer in answers.iter().chain(answers.last().into_iter().cycle()) {
+                for response in responses.iter().chain(responses.last().into_iter().cycle()) {
                     let (mut stream, _) = listener.accept().await.unwrap();
                     let mut request = Vec::new();
                     while !request.ends_with(BODY.as_bytes()) {
@@ -192,8 +193,9 @@ mod tests {
                     seen.lock()
                         .unwrap()
                         .push(String::from_utf8(request).unwrap());
-                    let answer = format!("HTTP/1.1 {answer}\r\ncontent-length: 7\r\n\r\nprivate");
-                    stream.write_all(answer.as_bytes()).await.unwrap();
+                    let response =
+                        format!("HTTP/1.1 {response}\r\ncontent-length: 7\r\n\r\nprivate");
+                    stream.write_all(response.as_bytes()).await.unwrap();
                 }
             });
             Self { address, requests }
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_on_loopback_is_reached_under_any_name_only_if_it_is_allowed() {
+    async fn loopback_is_blocked_under_any_name_unless_allowed() {
         let server = Server::start("127.0.0.1", &["200 OK"]).await;
         let port = server.address.port();
         for host in [
@@ -231,10 +233,10 @@ mod tests {
             "0x7f.1",
             "[::ffff:127.0.0.1]",
         ] {
-            let refusal = send(&format!("http://{host}:{port}/"), &[])
+            let rejection = send(&format!("http://{host}:{port}/"), &[])
                 .await
                 .unwrap_err();
-            assert!(refusal.contains("inner network"), "{host}: {refusal}");
+            assert!(rejection.contains("inner network"), "{host}: {rejection}");
         }
         assert_eq!(server.requests().len(), 0);
         let by_name = format!("http://localhost:{port}/a?b=1#c");
@@ -248,14 +250,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_redirect_is_checked_like_the_first_url() {
+    async fn checks_redirect_targets() {
         let target = Server::start("127.0.0.2", &["200 OK"]).await;
         let redirect = format!("307 Temporary Redirect\r\nlocation: {}", target.url());
         let first = Server::start("127.0.0.1", &[&redirect]).await;
-        let refusal = send(&first.url(), &["127.0.0.1/32"]).await.unwrap_err();
+        let rejection = send(&first.url(), &["127.0.0.1/32"]).await.unwrap_err();
         assert!(
-            refusal.ends_with("127.0.0.2 is an address of the inner network"),
-            "{refusal}"
+            rejection.ends_with("127.0.0.2 is an address of the inner network"),
+            "{rejection}"
         );
         assert_eq!(target.requests().len(), 0);
         assert_eq!(send(&first.url(), &["127.0.0.0/30"]).await, Ok(()));
@@ -263,13 +265,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_success_counts_and_an_error_shows_neither_path_nor_body() {
-        let answers = [
+    async fn non_2xx_fails_without_leaking_path_or_body() {
+        let responses = [
             "500 Internal Server Error",
             "302 Found\r\nlocation: /login",
             "308 Permanent Redirect\r\nlocation: /again",
         ];
-        let server = Server::start("127.0.0.1", &answers).await;
+        let server = Server::start("127.0.0.1", &responses).await;
         for expected in [
             format!("{} answered 500 Internal Server Error", server.address),
             format!("{} answered 302 Found", server.address),
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_url_is_refused_without_being_shown() {
+    fn rejects_malformed_url_without_leaking_it() {
         let long = format!("https://chat.example/{}", "s3cret".repeat(400));
         for url in [
             "chat.example/s3cret",

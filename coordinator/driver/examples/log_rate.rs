@@ -9,7 +9,7 @@ use std::io::{Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-const MEASURED: Duration = Duration::from_secs(3);
+const DURATION: Duration = Duration::from_secs(3);
 
 fn main() {
     let root = std::env::args_os()
@@ -56,9 +56,9 @@ async fn measure(folder: &std::path::Path, proposers: usize) -> (f64, u64, u64) 
     for _ in 0..proposers {
         let handle = handle.clone();
         running.push(tokio::spawn(async move {
-            let mut waits_us = Vec::new();
-            while started.elapsed() < MEASURED {
-                let asked = Instant::now();
+            let mut latencies_us = Vec::new();
+            while started.elapsed() < DURATION {
+                let proposed_at = Instant::now();
                 // Refused by the state after the first, so that it stays small: the log is what is measured.
                 let command = Command::CreateTenant(commands::CreateTenant {
                     tenant: TenantName::default_tenant(),
@@ -69,20 +69,21 @@ async fn measure(folder: &std::path::Path, proposers: usize) -> (f64, u64, u64) 
                     .propose("user:bench", None, command)
                     .await
                     .expect("acknowledged");
-                waits_us.push(u64::try_from(asked.elapsed().as_micros()).unwrap_or(u64::MAX));
+                latencies_us
+                    .push(u64::try_from(proposed_at.elapsed().as_micros()).unwrap_or(u64::MAX));
             }
-            waits_us
+            latencies_us
         }));
     }
-    let mut waits_us = Vec::new();
+    let mut latencies_us = Vec::new();
     for proposer in running {
-        waits_us.extend(proposer.await.expect("finishes"));
+        latencies_us.extend(proposer.await.expect("finishes"));
     }
-    let rate = waits_us.len() as f64 / started.elapsed().as_secs_f64();
-    waits_us.sort_unstable();
+    let rate = latencies_us.len() as f64 / started.elapsed().as_secs_f64();
+    latencies_us.sort_unstable();
     (
         rate,
-        waits_us[waits_us.len() / 2],
-        waits_us[waits_us.len() * 99 / 100],
+        latencies_us[latencies_us.len() / 2],
+        latencies_us[latencies_us.len() * 99 / 100],
     )
 }

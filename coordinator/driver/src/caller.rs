@@ -1,6 +1,6 @@
 //! The remote end of a connection. The listener attaches it to each request.
 
-use platform_transport::{Stranger, Subject};
+use platform_transport::{PreAuthGuard, Subject};
 use std::sync::Arc;
 
 /// Who is at the other end of a connection.
@@ -9,5 +9,5 @@ pub struct Caller {
     /// Whom its certificate speaks for; absent for people, who bring a token.
     pub subject: Option<Arc<Subject>>,
     /// Whether it is known who they are.
-    pub standing: Arc<Stranger>,
+    pub auth_state: Arc<PreAuthGuard>,
 }

@@ -4,32 +4,35 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// While it is ahead of the wall clock it loses one part in so many, until both agree again.
-const SLOWER_BY: u64 = 100;
+const SLEW_DIVISOR: u64 = 100;
 
 /// The last stamp given, and when.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stamps {
+pub(crate) struct LogClock {
     last_us: u64,
     /// By a clock that nobody sets.
-    steady_us: u64,
+    monotonic_us: u64,
 }
 
-impl Stamps {
-    pub(crate) fn new(last_us: u64, steady_us: u64) -> Self {
-        Self { last_us, steady_us }
+impl LogClock {
+    pub(crate) fn new(last_us: u64, monotonic_us: u64) -> Self {
+        Self {
+            last_us,
+            monotonic_us,
+        }
     }
 
     /// The stamp for now.
-    pub(crate) fn at(self, wall_us: u64, steady_us: u64) -> u64 {
-        let passed_us = steady_us.saturating_sub(self.steady_us);
-        let passed_us = passed_us - passed_us / SLOWER_BY;
-        wall_us.max(self.last_us.saturating_add(passed_us))
+    pub(crate) fn timestamp_at(self, wall_us: u64, monotonic_us: u64) -> u64 {
+        let elapsed_us = monotonic_us.saturating_sub(self.monotonic_us);
+        let elapsed_us = elapsed_us - elapsed_us / SLEW_DIVISOR;
+        wall_us.max(self.last_us.saturating_add(elapsed_us))
     }
 
     /// After this one.
-    pub(crate) fn given(&mut self, stamp_us: u64, steady_us: u64) {
+    pub(crate) fn advance_to(&mut self, stamp_us: u64, monotonic_us: u64) {
         if stamp_us > self.last_us {
-            *self = Self::new(stamp_us, steady_us);
+            *self = Self::new(stamp_us, monotonic_us);
         }
     }
 }
@@ -49,30 +52,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_goes_on_when_the_clock_is_set_back_until_both_agree() {
+    fn log_time_advances_and_converges_after_clock_steps_back() {
         const HOUR_US: u64 = 3_600_000_000;
-        let mut stamps = Stamps::new(10 * HOUR_US, 0);
+        let mut clock = LogClock::new(10 * HOUR_US, 0);
         let mut last_us = 0;
         // Set back by an hour; an entry each minute for 200 hours.
         for minute in 1..12_000 {
-            let steady_us = minute * HOUR_US / 60;
-            let wall_us = 9 * HOUR_US + steady_us;
-            let stamp_us = stamps.at(wall_us, steady_us);
+            let monotonic_us = minute * HOUR_US / 60;
+            let wall_us = 9 * HOUR_US + monotonic_us;
+            let stamp_us = clock.timestamp_at(wall_us, monotonic_us);
             assert!(stamp_us > last_us, "it stands still");
             if minute == 600 {
                 assert_eq!(stamp_us, 10 * HOUR_US + 10 * HOUR_US / 100 * 99);
             }
-            stamps.given(stamp_us, steady_us);
+            clock.advance_to(stamp_us, monotonic_us);
             last_us = stamp_us;
         }
         assert_eq!(last_us, 9 * HOUR_US + 11_999 * HOUR_US / 60, "both agree");
     }
 
     #[test]
-    fn a_clock_that_runs_is_taken_as_it_is() {
-        let stamps = Stamps::new(5, 5);
-        assert_eq!(stamps.at(5, 5), 5);
-        assert_eq!(stamps.at(1_000_005, 1_000_005), 1_000_005);
-        assert_eq!(stamps.at(9_000_000, 5), 9_000_000, "it was set forward");
+    fn log_time_follows_advancing_wall_clock() {
+        let clock = LogClock::new(5, 5);
+        assert_eq!(clock.timestamp_at(5, 5), 5);
+        assert_eq!(clock.timestamp_at(1_000_005, 1_000_005), 1_000_005);
+        assert_eq!(
+            clock.timestamp_at(9_000_000, 5),
+            9_000_000,
+            "it was set forward"
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! How the driver behaves.
 
-use crate::storage::{Beginning, Disk, RealDisk};
+use crate::storage::{Disk, RealDisk, StartMode};
 use coordinator_replica::ReplicaConfig;
 use raft::eraftpb::Message;
 use std::path::PathBuf;
@@ -17,11 +17,11 @@ pub struct DriverConfig {
     /// The replica's part.
     pub replica: ReplicaConfig,
     /// How it begins when the folder is empty.
-    pub beginning: Beginning,
+    pub bootstrap: StartMode,
     /// Length of raft's tick.
     pub tick: Duration,
     /// Proposals under way at once; more wait in the caller. Bounds memory and the longest batch.
-    pub proposals_max: usize,
+    pub max_proposals: usize,
     /// Proposals and messages taken in before the next write.
     pub batch_entries: usize,
     /// A snapshot is due after this many commands, if the log since the last is also a quarter of its size.
@@ -32,7 +32,7 @@ pub struct DriverConfig {
     pub keep_entries: u64,
     /// With less free space than this, proposals are refused as [`ProposeError::DiskFull`]. They are
     /// accepted again at a quarter more.
-    pub free_floor_bytes: u64,
+    pub min_free_bytes: u64,
     /// Events kept for a slow subscriber before it is told that it lags.
     pub event_buffer: usize,
     /// The disk; tests give another.
@@ -40,7 +40,7 @@ pub struct DriverConfig {
     /// The clock; tests give another.
     pub clock: Clock,
     /// One that nobody sets, from any beginning; tests give another.
-    pub steady_clock: Clock,
+    pub monotonic_clock: Clock,
     /// Messages to peers. A snapshot among them has no bytes: they are in the file of its index.
     pub send: Box<dyn FnMut(Vec<Message>) + Send>,
     /// Called once, on the driver's thread, when durability or the log has failed. By default it
@@ -51,23 +51,23 @@ pub struct DriverConfig {
 impl DriverConfig {
     /// Defaults for a member alone in its group.
     pub fn new(directory: impl Into<PathBuf>) -> Self {
-        let begun = Instant::now();
+        let started = Instant::now();
         Self {
             directory: directory.into(),
             replica: ReplicaConfig::new(1),
-            beginning: Beginning::Alone,
+            bootstrap: StartMode::Bootstrap,
             tick: Duration::from_millis(50),
-            proposals_max: 8192,
+            max_proposals: 8192,
             batch_entries: 1024,
             snapshot_after_entries: 50_000,
             snapshot_after_bytes: 32 * 1024 * 1024,
             keep_entries: 4096,
-            free_floor_bytes: 64 * 1024 * 1024,
+            min_free_bytes: 64 * 1024 * 1024,
             event_buffer: 8192,
             disk: Arc::new(RealDisk),
             clock: Arc::new(crate::now_us),
-            steady_clock: Arc::new(move || {
-                u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX)
+            monotonic_clock: Arc::new(move || {
+                u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX)
             }),
             send: Box::new(|messages| assert!(messages.is_empty(), "a lone member has no peers")),
             on_fatal: Box::new(|reason| {

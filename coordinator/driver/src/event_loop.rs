@@ -6,11 +6,11 @@
 //! and every other duty of a leader (see `leader`), and the wire to peers, which it reaches by
 //! [`DriverConfig::send`] alone.
 
-use crate::batching::Gatherings;
-use crate::clock::Stamps;
-use crate::handle::{Proposal, Waiting, Wake};
-use crate::storage::{Past, Snapshotter, Store, StoreError, open_snapshot};
-use crate::{Applied, DriverConfig, DriverHandle, ProposeError};
+use crate::batching::BatchQueue;
+use crate::clock::LogClock;
+use crate::handle::{Proposal, Waiter, Wakeup};
+use crate::storage::{PastState, Snapshotter, Store, StoreError, open_snapshot};
+use crate::{AppliedCommand, DriverConfig, DriverHandle, ProposeError};
 use coordinator_core::commands::Entry;
 use coordinator_replica::{Input, Replica, Role};
 use raft::eraftpb::{Snapshot, SnapshotMetadata};
@@ -23,17 +23,17 @@ use tokio::sync::{Semaphore, broadcast, oneshot, watch};
 
 /// A leader without room lets another lead so often: theirs may be full too, and each election costs a
 /// moment in which nobody is served.
-const HAND_OVER_AGAIN: Duration = Duration::from_secs(10);
+const LEADER_TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Owns the thread; dropping it stops the loop and waits for it.
 pub struct DriverThread {
-    wakes: Sender<Wake>,
+    wakes: Sender<Wakeup>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Drop for DriverThread {
     fn drop(&mut self) {
-        let _ = self.wakes.send(Wake::Stop);
+        let _ = self.wakes.send(Wakeup::Stop);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -45,7 +45,7 @@ pub fn start(config: DriverConfig) -> Result<(DriverHandle, DriverThread), Store
     let (store, restored) = Store::open(
         &config.directory,
         config.replica.id,
-        config.beginning,
+        config.bootstrap,
         Arc::clone(&config.disk),
     )?;
     let path = config.directory.display().to_string();
@@ -60,34 +60,34 @@ pub fn start(config: DriverConfig) -> Result<(DriverHandle, DriverThread), Store
     let (role, role_watch) = watch::channel(replica.role());
     let (led_term, led_term_watch) = watch::channel(None);
     let (events, _) = broadcast::channel(config.event_buffer);
-    let stamps = Stamps::new(replica.state().time_us(), (config.steady_clock)());
+    let log_clock = LogClock::new(replica.state().time_us(), (config.monotonic_clock)());
     let handle = DriverHandle {
-        wakes: wakes.clone(),
-        gatherings: Arc::default(),
-        permits: Arc::new(Semaphore::new(config.proposals_max)),
+        wakeups: wakes.clone(),
+        batcher: Arc::default(),
+        permits: Arc::new(Semaphore::new(config.max_proposals)),
         state: replica.shared_state(),
         applied: applied_watch,
         role: role_watch,
-        led_term: led_term_watch,
+        leader_term: led_term_watch,
         events: events.downgrade(),
     };
     let mut driver = Driver {
         snapshot_index: replica.applied_index(),
         log_bytes: 0,
-        snapshot_under_way: false,
+        snapshot_in_progress: false,
         snapshot_wanted: false,
-        snapshot_asked: Vec::new(),
-        snapshot_awaited: Vec::new(),
+        next_snapshot_waiters: Vec::new(),
+        snapshot_waiters: Vec::new(),
         received_index: 0,
-        gatherings: Arc::clone(&handle.gatherings),
+        batch_queue: Arc::clone(&handle.batcher),
         waiting: HashMap::new(),
         reads: HashMap::new(),
         next_token: 0,
-        stamps,
-        refusing: None,
-        handed_over_at: None,
-        owed: None,
-        untold: Vec::new(),
+        log_clock,
+        low_disk_bytes: None,
+        last_transfer_at: None,
+        unpersisted: None,
+        deferred_inputs: Vec::new(),
         self_wakes: wakes.clone(),
         permits: Arc::clone(&handle.permits),
         config,
@@ -99,14 +99,14 @@ pub fn start(config: DriverConfig) -> Result<(DriverHandle, DriverThread), Store
         events,
     };
     driver.check_free_space();
-    driver.pump().map_err(Stop::into_store_error)?;
+    driver.pump().map_err(FatalError::into_store_error)?;
     if driver.replica.is_sole_voter() {
         // Nobody else could win: do not wait for a timeout.
         driver
             .replica
             .input(Input::Campaign)
             .map_err(|error| damaged(error.to_string()))?;
-        driver.pump().map_err(Stop::into_store_error)?;
+        driver.pump().map_err(FatalError::into_store_error)?;
     }
     let thread = std::thread::Builder::new()
         .name("driver".to_owned())
@@ -124,12 +124,12 @@ pub fn start(config: DriverConfig) -> Result<(DriverHandle, DriverThread), Store
     ))
 }
 
-fn run(mut driver: Driver, inbox: &Receiver<Wake>) {
+fn run(mut driver: Driver, inbox: &Receiver<Wakeup>) {
     let ended = std::panic::catch_unwind(AssertUnwindSafe(|| driver.run(inbox)));
-    driver.gatherings.close();
+    driver.batch_queue.close();
     let reason = match ended {
         Ok(Ok(())) => return,
-        Ok(Err(stop)) => stop.reason(),
+        Ok(Err(error)) => error.reason(),
         Err(panic) => panic
             .downcast_ref::<String>()
             .cloned()
@@ -150,12 +150,12 @@ fn run(mut driver: Driver, inbox: &Receiver<Wake>) {
 }
 
 /// Why the loop cannot go on.
-enum Stop {
+enum FatalError {
     Store(StoreError),
-    Replica(coordinator_replica::Fatal),
+    Replica(coordinator_replica::FatalError),
 }
 
-impl Stop {
+impl FatalError {
     fn reason(self) -> String {
         match self {
             Self::Store(error) => error.to_string(),
@@ -181,44 +181,44 @@ struct Driver {
     store: Store,
     replica: Replica,
     /// Proposals that are not in the log yet.
-    gatherings: Arc<Gatherings<Proposal>>,
-    waiting: HashMap<u64, Waiting>,
+    batch_queue: Arc<BatchQueue<Proposal>>,
+    waiting: HashMap<u64, Waiter>,
     reads: HashMap<u64, oneshot::Sender<Result<u64, ProposeError>>>,
     next_token: u64,
-    stamps: Stamps,
+    log_clock: LogClock,
     /// Free bytes when proposals began to be refused.
-    refusing: Option<u64>,
+    low_disk_bytes: Option<u64>,
     /// When it last let another lead for want of room.
-    handed_over_at: Option<Instant>,
+    last_transfer_at: Option<Instant>,
     /// Effects that a full disk did not take.
-    owed: Option<coordinator_replica::Effects>,
+    unpersisted: Option<coordinator_replica::Effects>,
     /// What raft has to be told when it has.
-    untold: Vec<Input>,
+    deferred_inputs: Vec<Input>,
     snapshot_index: u64,
-    snapshot_under_way: bool,
+    snapshot_in_progress: bool,
     /// A member waits for one that knows it.
     snapshot_wanted: bool,
     /// Who wants the file of the next one.
-    snapshot_asked: Vec<SnapshotReply>,
+    next_snapshot_waiters: Vec<SnapshotReply>,
     /// Who gets the file of the one under way.
-    snapshot_awaited: Vec<SnapshotReply>,
+    snapshot_waiters: Vec<SnapshotReply>,
     /// Index of the last snapshot that the leader sent.
     received_index: u64,
     log_bytes: u64,
     applied: watch::Sender<u64>,
     role: watch::Sender<Role>,
     led_term: watch::Sender<Option<u64>>,
-    events: broadcast::Sender<Applied>,
-    self_wakes: Sender<Wake>,
+    events: broadcast::Sender<AppliedCommand>,
+    self_wakes: Sender<Wakeup>,
     permits: Arc<Semaphore>,
 }
 
 impl Driver {
-    fn run(&mut self, inbox: &Receiver<Wake>) -> Result<(), Stop> {
+    fn run(&mut self, inbox: &Receiver<Wakeup>) -> Result<(), FatalError> {
         let mut next_tick = Instant::now() + self.config.tick;
         loop {
-            let round_at = self.gatherings.begins_at(!self.waiting.is_empty());
-            let until = round_at.map_or(next_tick, |at| at.min(next_tick));
+            let flush_at = self.batch_queue.flush_at(!self.waiting.is_empty());
+            let until = flush_at.map_or(next_tick, |at| at.min(next_tick));
             let mut wake = match inbox.recv_timeout(until.saturating_duration_since(Instant::now()))
             {
                 Ok(wake) => Some(wake),
@@ -226,14 +226,14 @@ impl Driver {
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             };
             // Whatever has come in meanwhile shares one write.
-            let mut taken = 0;
+            let mut handled = 0;
             while let Some(next) = wake {
-                if matches!(next, Wake::Stop) {
+                if matches!(next, Wakeup::Stop) {
                     return Ok(());
                 }
-                self.take(next)?;
-                taken += 1;
-                wake = if taken < self.config.batch_entries {
+                self.handle_wake(next)?;
+                handled += 1;
+                wake = if handled < self.config.batch_entries {
                     inbox.try_recv().ok()
                 } else {
                     None
@@ -244,16 +244,16 @@ impl Driver {
                 // A stalled process makes up for no lost ticks: they would only start elections.
                 next_tick = now + self.config.tick;
                 self.check_free_space();
-                self.hand_over(now);
-                if self.owed.is_none() {
+                self.maybe_transfer_leadership(now);
+                if self.unpersisted.is_none() {
                     let _ = self.replica.input(Input::Tick);
                 }
             }
             self.pump()?;
-            let is_under_way = !self.waiting.is_empty();
-            let round = self.gatherings.take(is_under_way);
-            if !round.is_empty() {
-                round
+            let is_in_flight = !self.waiting.is_empty();
+            let batch = self.batch_queue.take(is_in_flight);
+            if !batch.is_empty() {
+                batch
                     .into_iter()
                     .for_each(|proposal| self.propose(proposal));
                 self.pump()?;
@@ -261,58 +261,63 @@ impl Driver {
         }
     }
 
-    fn take(&mut self, wake: Wake) -> Result<(), Stop> {
+    fn handle_wake(&mut self, wake: Wakeup) -> Result<(), FatalError> {
         match wake {
             // Looked at once all that came in is taken.
-            Wake::Gathered => {}
-            Wake::Read(reply) => self.read(reply),
-            Wake::Message(message) => {
-                self.tell(Input::Message(message));
+            Wakeup::ProposalsQueued => {}
+            Wakeup::Read(reply) => self.read(reply),
+            Wakeup::Message(message) => {
+                self.step(Input::Message(message));
             }
-            Wake::Received { message, received } => {
+            Wakeup::SnapshotReceived { message, received } => {
                 let index = message.get_snapshot().get_metadata().index;
                 let (state, path) = (received.state, received.path);
-                if self.tell(Input::Snapshot { message, state }) {
-                    self.store.keep_received(path);
+                if self.step(Input::Snapshot { message, state }) {
+                    self.store.stage_snapshot(path);
                     self.received_index = index;
                 } else {
                     let _ = std::fs::remove_file(path);
                 }
             }
-            Wake::SnapshotSent { to, arrived } => {
-                self.tell(Input::SnapshotSent { to, arrived });
+            Wakeup::SnapshotSent { to, arrived } => {
+                self.step(Input::SnapshotSent { to, arrived });
             }
-            Wake::Unreachable(peer) => {
-                self.tell(Input::Unreachable(peer));
+            Wakeup::Unreachable(peer) => {
+                self.step(Input::Unreachable(peer));
             }
-            Wake::Gone(peer) => {
-                self.tell(Input::Gone(peer));
+            Wakeup::PeerDown(peer) => {
+                self.step(Input::PeerDown(peer));
             }
-            Wake::TransferLead(to) => {
-                self.tell(Input::TransferLead { to });
+            Wakeup::TransferLeader(to) => {
+                self.step(Input::TransferLeader { to });
             }
-            Wake::ChangeMembership { change, waiting } => {
+            Wakeup::ChangeMembership {
+                change,
+                waiter: waiting,
+            } => {
                 let token = self.next_token();
-                self.ask(token, waiting, Input::ChangeMembership { token, change });
+                self.submit(token, waiting, Input::ChangeMembership { token, change });
             }
-            Wake::Snapshot(reply) => match self.when_writable() {
+            Wakeup::Snapshot(reply) => match self.check_writable() {
                 Ok(()) => {
                     self.snapshot_wanted = true;
-                    self.snapshot_asked.push(reply);
+                    self.next_snapshot_waiters.push(reply);
                 }
                 Err(_) => {
-                    let free_bytes = self.refusing.unwrap_or_default();
-                    let floor_bytes = self.config.free_floor_bytes;
-                    let why = format!("{free_bytes} bytes free, at least {floor_bytes} needed");
-                    let _ = reply.send(Err(StoreError::Full(why)));
+                    let free_bytes = self.low_disk_bytes.unwrap_or_default();
+                    let floor_bytes = self.config.min_free_bytes;
+                    let reason = format!("{free_bytes} bytes free, at least {floor_bytes} needed");
+                    let _ = reply.send(Err(StoreError::Full(reason)));
                 }
             },
-            Wake::Status(reply) => {
+            Wakeup::Status(reply) => {
                 let _ = reply.send(self.replica.status());
             }
-            Wake::SnapshotMade { metadata, result } => self.snapshot_made(&metadata, result)?,
-            Wake::Past { index, reply } => self.look_back(index, reply),
-            Wake::Stop => {}
+            Wakeup::SnapshotSaved { metadata, result } => {
+                self.on_snapshot_done(&metadata, result)?
+            }
+            Wakeup::StateAt { index, reply } => self.read_history(index, reply),
+            Wakeup::Stop => {}
         }
         Ok(())
     }
@@ -324,25 +329,25 @@ impl Driver {
 
     /// Gives raft what nobody waits for. While the disk owes a write it is dropped, as a wire might
     /// have: raft asks and says everything again.
-    fn tell(&mut self, input: Input) -> bool {
-        if self.owed.is_some() {
+    fn step(&mut self, input: Input) -> bool {
+        if self.unpersisted.is_some() {
             // But for this: a peer gets nothing more before raft knows what became of its snapshot.
             if matches!(input, Input::SnapshotSent { .. }) {
-                self.untold.push(input);
+                self.deferred_inputs.push(input);
             }
             return false;
         }
-        let taken = self.replica.input(input);
-        if let Err(error) = &taken {
+        let result = self.replica.input(input);
+        if let Err(error) = &result {
             tracing::warn!(%error, "an input was not taken");
         }
-        taken.is_ok()
+        result.is_ok()
     }
 
     /// Gives the replica what somebody waits for.
-    fn ask(&mut self, token: u64, waiting: Waiting, input: Input) -> bool {
+    fn submit(&mut self, token: u64, waiting: Waiter, input: Input) -> bool {
         match self
-            .when_writable()
+            .check_writable()
             .and_then(|()| Ok(self.replica.input(input)?))
         {
             Ok(()) => {
@@ -363,11 +368,11 @@ impl Driver {
             return;
         }
         let token = self.next_token();
-        let asked = match self.owed {
+        let submitted = match self.unpersisted {
             Some(_) => Err(self.disk_full()),
             None => self.replica.input(Input::Read(token)).map_err(Into::into),
         };
-        match asked {
+        match submitted {
             Ok(()) => {
                 self.reads.insert(token, reply);
             }
@@ -378,8 +383,8 @@ impl Driver {
     }
 
     /// Raft takes no input between effects and their persistence.
-    fn when_writable(&self) -> Result<(), ProposeError> {
-        if self.refusing.is_none() && self.owed.is_none() {
+    fn check_writable(&self) -> Result<(), ProposeError> {
+        if self.low_disk_bytes.is_none() && self.unpersisted.is_none() {
             return Ok(());
         }
         Err(self.disk_full())
@@ -387,14 +392,14 @@ impl Driver {
 
     fn disk_full(&self) -> ProposeError {
         ProposeError::DiskFull {
-            free_bytes: self.refusing.unwrap_or_default(),
-            floor_bytes: self.config.free_floor_bytes,
+            free_bytes: self.low_disk_bytes.unwrap_or_default(),
+            floor_bytes: self.config.min_free_bytes,
         }
     }
 
     /// Takes no part until space returns: the others elect another, and nobody is kept waiting here for
     /// what only they can do.
-    fn step_aside(&mut self) {
+    fn step_down(&mut self) {
         if self.replica.is_sole_voter() {
             return;
         }
@@ -410,30 +415,33 @@ impl Driver {
     }
 
     /// Lets another lead who may have room, when this member has none.
-    fn hand_over(&mut self, now: Instant) {
-        let was_lately = |at: Instant| now.saturating_duration_since(at) < HAND_OVER_AGAIN;
-        if self.refusing.is_none()
-            || self.owed.is_some()
+    fn maybe_transfer_leadership(&mut self, now: Instant) {
+        let is_recent = |at: Instant| now.saturating_duration_since(at) < LEADER_TRANSFER_INTERVAL;
+        if self.low_disk_bytes.is_none()
+            || self.unpersisted.is_some()
             || self.replica.role() != Role::Leader
-            || self.handed_over_at.is_some_and(was_lately)
+            || self.last_transfer_at.is_some_and(is_recent)
         {
             return;
         }
-        let Some(heir) = self.replica.status().heir() else {
+        let Some(successor) = self.replica.status().successor() else {
             return;
         };
-        tracing::warn!(heir, "no room on this disk: another coordinator is to lead");
-        self.handed_over_at = Some(now);
-        self.tell(Input::TransferLead { to: heir });
+        tracing::warn!(
+            successor,
+            "no room on this disk: another coordinator is to lead"
+        );
+        self.last_transfer_at = Some(now);
+        self.step(Input::TransferLeader { to: successor });
     }
 
     /// Reads the past on a thread of its own: the log is not kept from going on.
-    fn look_back(&self, index: u64, reply: oneshot::Sender<Result<Past, StoreError>>) {
+    fn read_history(&self, index: u64, reply: oneshot::Sender<Result<PastState, StoreError>>) {
         let snapshotter = self.store.snapshotter();
         let spawned = std::thread::Builder::new()
             .name("past".to_owned())
             .spawn(move || {
-                let past = snapshotter.past(index);
+                let past = snapshotter.state_at(index);
                 // Dropped first, so that the log is closed by the driver alone.
                 drop(snapshotter);
                 let _ = reply.send(past);
@@ -448,10 +456,12 @@ impl Driver {
             actor,
             idempotency_key,
             command,
-            waiting,
+            waiter: waiting,
         } = proposal;
-        let steady_us = (self.config.steady_clock)();
-        let stamp_us = self.stamps.at((self.config.clock)(), steady_us);
+        let monotonic_us = (self.config.monotonic_clock)();
+        let stamp_us = self
+            .log_clock
+            .timestamp_at((self.config.clock)(), monotonic_us);
         let entry = Box::new(Entry {
             stamp_us,
             actor,
@@ -459,14 +469,14 @@ impl Driver {
             command,
         });
         let token = self.next_token();
-        if self.ask(token, waiting, Input::Propose { token, entry }) {
-            self.stamps.given(stamp_us, steady_us);
+        if self.submit(token, waiting, Input::Propose { token, entry }) {
+            self.log_clock.advance_to(stamp_us, monotonic_us);
         }
     }
 
     /// Persist, then send, then apply and reply.
-    fn pump(&mut self) -> Result<(), Stop> {
-        while let Some(mut effects) = self.owed.take().or_else(|| self.replica.effects()) {
+    fn pump(&mut self) -> Result<(), FatalError> {
+        while let Some(mut effects) = self.unpersisted.take().or_else(|| self.replica.effects()) {
             // 0. A leader's entries promise nothing: peers write them while we do.
             let early = std::mem::take(&mut effects.early_messages);
             if !early.is_empty() {
@@ -477,36 +487,39 @@ impl Driver {
                 Ok(()) => {}
                 Err(StoreError::Full(reason)) => {
                     let free_bytes = self.store.free_bytes().unwrap_or(0);
-                    if self.refusing.is_none() {
+                    if self.low_disk_bytes.is_none() {
                         tracing::error!(
                             reason,
                             free_bytes,
                             "the disk is full: proposals are refused until space returns"
                         );
                     }
-                    self.refusing = Some(free_bytes);
-                    self.owed = Some(effects);
-                    self.step_aside();
+                    self.low_disk_bytes = Some(free_bytes);
+                    self.unpersisted = Some(effects);
+                    self.step_down();
                     return Ok(());
                 }
-                Err(error) => return Err(Stop::Store(error)),
+                Err(error) => return Err(FatalError::Store(error)),
             }
             self.log_bytes += effects
                 .entries
                 .iter()
                 .map(|entry| entry.data.len() as u64)
                 .sum::<u64>();
-            self.snapshot_wanted |= effects.snapshot_wanted;
+            self.snapshot_wanted |= effects.snapshot_needed;
             // 2. Send.
             let messages = std::mem::take(&mut effects.messages);
             if !messages.is_empty() {
                 (self.config.send)(messages);
             }
             // 3. Apply and reply.
-            let outcome = self.replica.persisted(effects).map_err(Stop::Replica)?;
+            let outcome = self
+                .replica
+                .persisted(effects)
+                .map_err(FatalError::Replica)?;
             let mut replies = Vec::with_capacity(outcome.applied.len());
             for entry in outcome.applied {
-                let applied = Applied {
+                let applied = AppliedCommand {
                     index: entry.index,
                     events: Arc::new(entry.events),
                 };
@@ -522,11 +535,11 @@ impl Driver {
             for (waiting, applied) in replies {
                 let _ = waiting.reply.send(Ok(applied));
             }
-            for token in outcome.overruled {
-                self.refuse(token, ProposeError::NotLeader { leader: None });
+            for token in outcome.overwritten {
+                self.reject(token, ProposeError::NotLeader { leader: None });
             }
             for token in outcome.unknown {
-                self.refuse(
+                self.reject(
                     token,
                     ProposeError::Unknown("this member lost the lead".to_owned()),
                 );
@@ -536,11 +549,11 @@ impl Driver {
                     let _ = reply.send(Ok(index));
                 }
             }
-            self.follow_role();
+            self.publish_role();
         }
-        if !self.untold.is_empty() {
-            for input in std::mem::take(&mut self.untold) {
-                self.tell(input);
+        if !self.deferred_inputs.is_empty() {
+            for input in std::mem::take(&mut self.deferred_inputs) {
+                self.step(input);
             }
             return self.pump();
         }
@@ -548,13 +561,13 @@ impl Driver {
         Ok(())
     }
 
-    fn refuse(&mut self, token: u64, error: ProposeError) {
+    fn reject(&mut self, token: u64, error: ProposeError) {
         if let Some(waiting) = self.waiting.remove(&token) {
             let _ = waiting.reply.send(Err(error));
         }
     }
 
-    fn follow_role(&mut self) {
+    fn publish_role(&mut self) {
         let role = self.replica.role();
         let led_term = (role == Role::Leader).then(|| self.replica.term());
         self.led_term
@@ -567,9 +580,9 @@ impl Driver {
         }
         tracing::info!(?role, term = self.replica.term(), "leadership");
         // A new leader stamps no earlier than what it has applied.
-        let steady_us = (self.config.steady_clock)();
+        let monotonic_us = (self.config.monotonic_clock)();
         let applied_us = self.replica.state().time_us();
-        self.stamps.given(applied_us, steady_us);
+        self.log_clock.advance_to(applied_us, monotonic_us);
         if role != Role::Leader {
             for (_, reply) in self.reads.drain() {
                 let _ = reply.send(Err(ProposeError::NotLeader { leader: None }));
@@ -581,21 +594,21 @@ impl Driver {
         let Ok(free_bytes) = self.store.free_bytes() else {
             return;
         };
-        let floor = self.config.free_floor_bytes;
-        match self.refusing {
+        let floor = self.config.min_free_bytes;
+        match self.low_disk_bytes {
             None if free_bytes < floor => {
                 tracing::error!(
                     free_bytes,
                     floor,
                     "the disk is nearly full: proposals are refused until space returns"
                 );
-                self.refusing = Some(free_bytes);
+                self.low_disk_bytes = Some(free_bytes);
             }
             Some(_) if free_bytes >= floor.saturating_add(floor / 4) => {
                 tracing::info!(free_bytes, "space has returned: proposals are taken again");
-                self.refusing = None;
+                self.low_disk_bytes = None;
             }
-            Some(_) => self.refusing = Some(free_bytes),
+            Some(_) => self.low_disk_bytes = Some(free_bytes),
             None => {}
         }
     }
@@ -634,7 +647,10 @@ impl Driver {
         let due = (entries >= self.config.snapshot_after_entries
             || self.log_bytes >= self.config.snapshot_after_bytes)
             && self.log_bytes >= self.store.last_snapshot_bytes() / 4;
-        if !(due || self.snapshot_wanted) || self.snapshot_under_way || self.refusing.is_some() {
+        if !(due || self.snapshot_wanted)
+            || self.snapshot_in_progress
+            || self.low_disk_bytes.is_some()
+        {
             return;
         }
         let snapshotter: Snapshotter = self.store.snapshotter();
@@ -644,16 +660,17 @@ impl Driver {
         let spawned = std::thread::Builder::new()
             .name("snapshot".to_owned())
             .spawn(move || {
-                let result = snapshotter.make(&metadata, compact_to);
+                let result = snapshotter.create(&metadata, compact_to);
                 // Dropped first, so that the log is closed by the driver alone.
                 drop(snapshotter);
-                let _ = done.send(Wake::SnapshotMade { metadata, result });
+                let _ = done.send(Wakeup::SnapshotSaved { metadata, result });
             });
         match spawned {
             Ok(_) => {
-                self.snapshot_under_way = true;
+                self.snapshot_in_progress = true;
                 self.snapshot_wanted = false;
-                self.snapshot_awaited.append(&mut self.snapshot_asked);
+                self.snapshot_waiters
+                    .append(&mut self.next_snapshot_waiters);
                 self.snapshot_index = index;
                 self.log_bytes = 0;
             }
@@ -661,15 +678,15 @@ impl Driver {
         }
     }
 
-    fn snapshot_made(
+    fn on_snapshot_done(
         &mut self,
         metadata: &SnapshotMetadata,
         result: Result<u64, StoreError>,
-    ) -> Result<(), Stop> {
-        self.snapshot_under_way = false;
+    ) -> Result<(), FatalError> {
+        self.snapshot_in_progress = false;
         let index = metadata.index;
         if result.is_ok() {
-            for reply in self.snapshot_awaited.drain(..) {
+            for reply in self.snapshot_waiters.drain(..) {
                 // Opened here, before a newer one replaces it.
                 let _ = reply.send(open_snapshot(&self.config.directory, index));
             }
@@ -679,7 +696,7 @@ impl Driver {
             _ if index < self.received_index => {}
             Ok(bytes) => {
                 tracing::info!(index, bytes, "snapshot saved, log compacted");
-                self.store.note_snapshot(bytes);
+                self.store.record_snapshot(bytes);
                 self.replica
                     .compact(index.saturating_sub(self.config.keep_entries));
                 let mut snapshot = Snapshot::default();
@@ -693,11 +710,11 @@ impl Driver {
                     "no snapshot for want of space; the log grows on"
                 );
                 // Nobody is kept waiting for room.
-                for reply in self.snapshot_awaited.drain(..) {
+                for reply in self.snapshot_waiters.drain(..) {
                     let _ = reply.send(Err(StoreError::Full(reason.clone())));
                 }
             }
-            Err(error) => return Err(Stop::Store(error)),
+            Err(error) => return Err(FatalError::Store(error)),
         }
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! What the rest of the process holds of the driver.
 
-use crate::batching::Gatherings;
-use crate::storage::{Past, Received, StoreError};
+use crate::batching::BatchQueue;
+use crate::storage::{PastState, ReceivedSnapshot, StoreError};
 use coordinator_core::commands::Command;
 use coordinator_core::state::{Event, State};
-use coordinator_replica::{GroupStatus, MembershipChange, ProposalRefused, Role};
+use coordinator_replica::{GroupStatus, InputError, MembershipChange, Role};
 use raft::eraftpb::{Message, SnapshotMetadata};
 use std::fs::File;
 use std::sync::mpsc::Sender;
@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, oneshot, watch};
 
 /// A command that was applied: its log index and what happened.
 #[derive(Debug, Clone)]
-pub struct Applied {
+pub struct AppliedCommand {
     /// Log index.
     pub index: u64,
     /// What happened, in order.
@@ -41,7 +41,7 @@ pub enum ProposeError {
     },
     /// Surely not done: the command can never, or not now, enter the log.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// Surely not done: a coordinator of an older version could not read the command from the log, and would stop.
     #[error("this needs feature level {needed}, and the cluster is at a lower one")]
     NotSupported {
@@ -56,14 +56,14 @@ pub enum ProposeError {
     Unknown(String),
 }
 
-impl From<ProposalRefused> for ProposeError {
-    fn from(refused: ProposalRefused) -> Self {
-        match refused {
-            ProposalRefused::NotLeader { leader } => Self::NotLeader { leader },
-            ProposalRefused::Overloaded { .. }
-            | ProposalRefused::ChangeUnderWay
-            | ProposalRefused::JustElected => Self::Overloaded(refused.to_string()),
-            other => Self::Refused(other.to_string()),
+impl From<InputError> for ProposeError {
+    fn from(error: InputError) -> Self {
+        match error {
+            InputError::NotLeader { leader } => Self::NotLeader { leader },
+            InputError::Overloaded { .. }
+            | InputError::ChangeInProgress
+            | InputError::JustElected => Self::Overloaded(error.to_string()),
+            other => Self::Rejected(other.to_string()),
         }
     }
 }
@@ -72,26 +72,26 @@ pub(crate) struct Proposal {
     pub(crate) actor: String,
     pub(crate) idempotency_key: Option<String>,
     pub(crate) command: Command,
-    pub(crate) waiting: Waiting,
+    pub(crate) waiter: Waiter,
 }
 
 /// Who waits for an entry of the log.
-pub(crate) struct Waiting {
-    pub(crate) reply: oneshot::Sender<Result<Applied, ProposeError>>,
+pub(crate) struct Waiter {
+    pub(crate) reply: oneshot::Sender<Result<AppliedCommand, ProposeError>>,
     // Released when the proposal is answered, even if its caller has gone: the bound holds for what is here.
     _permit: OwnedSemaphorePermit,
 }
 
 /// Everything the loop wakes for.
-pub(crate) enum Wake {
+pub(crate) enum Wakeup {
     /// Proposals wait among the gatherings.
-    Gathered,
+    ProposalsQueued,
     Read(oneshot::Sender<Result<u64, ProposeError>>),
     Message(Box<Message>),
     /// A snapshot from the leader.
-    Received {
+    SnapshotReceived {
         message: Box<Message>,
-        received: Received,
+        received: ReceivedSnapshot,
     },
     /// Whether one of ours has reached a peer.
     SnapshotSent {
@@ -99,20 +99,20 @@ pub(crate) enum Wake {
         arrived: bool,
     },
     Unreachable(u64),
-    Gone(u64),
+    PeerDown(u64),
     ChangeMembership {
         change: MembershipChange,
-        waiting: Waiting,
+        waiter: Waiter,
     },
-    TransferLead(u64),
+    TransferLeader(u64),
     Status(oneshot::Sender<GroupStatus>),
     /// The file of a snapshot of now.
     Snapshot(oneshot::Sender<Result<File, StoreError>>),
-    Past {
+    StateAt {
         index: u64,
-        reply: oneshot::Sender<Result<Past, StoreError>>,
+        reply: oneshot::Sender<Result<PastState, StoreError>>,
     },
-    SnapshotMade {
+    SnapshotSaved {
         metadata: SnapshotMetadata,
         result: Result<u64, StoreError>,
     },
@@ -122,14 +122,14 @@ pub(crate) enum Wake {
 /// What the rest of the process holds of the driver. Cheap to clone.
 #[derive(Clone)]
 pub struct DriverHandle {
-    pub(crate) wakes: Sender<Wake>,
-    pub(crate) gatherings: Arc<Gatherings<Proposal>>,
+    pub(crate) wakeups: Sender<Wakeup>,
+    pub(crate) batcher: Arc<BatchQueue<Proposal>>,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) applied: watch::Receiver<u64>,
     pub(crate) role: watch::Receiver<Role>,
-    pub(crate) led_term: watch::Receiver<Option<u64>>,
-    pub(crate) events: broadcast::WeakSender<Applied>,
+    pub(crate) leader_term: watch::Receiver<Option<u64>>,
+    pub(crate) events: broadcast::WeakSender<AppliedCommand>,
 }
 
 impl DriverHandle {
@@ -138,13 +138,13 @@ impl DriverHandle {
     /// # Errors
     ///
     /// What the disk says; it may be asked again.
-    pub async fn past(&self, index: u64) -> Result<Past, ProposeError> {
-        let (reply, answer) = oneshot::channel();
-        self.wakes
-            .send(Wake::Past { index, reply })
+    pub async fn state_at(&self, index: u64) -> Result<PastState, ProposeError> {
+        let (reply, response) = oneshot::channel();
+        self.wakeups
+            .send(Wakeup::StateAt { index, reply })
             .map_err(|_| stopped())?;
-        let past = answer.await.map_err(|_| stopped())?;
-        past.map_err(|error| ProposeError::Refused(error.to_string()))
+        let result = response.await.map_err(|_| stopped())?;
+        result.map_err(|error| ProposeError::Rejected(error.to_string()))
     }
 
     /// Proposes a command and waits until it is durable and applied. A refusal by the state itself is
@@ -154,100 +154,110 @@ impl DriverHandle {
         actor: impl Into<String>,
         idempotency_key: Option<String>,
         command: Command,
-    ) -> Result<Applied, ProposeError> {
-        self.propose_as(actor.into(), idempotency_key, command, false)
+    ) -> Result<AppliedCommand, ProposeError> {
+        self.propose_inner(actor.into(), idempotency_key, command, false)
             .await
     }
 
     /// The same for what nobody waits for: it goes with the next command that somebody does, or soon
     /// without one, so that it delays none.
-    pub async fn propose_patiently(
+    pub async fn propose_background(
         &self,
         actor: impl Into<String>,
         command: Command,
-    ) -> Result<Applied, ProposeError> {
-        self.propose_as(actor.into(), None, command, true).await
+    ) -> Result<AppliedCommand, ProposeError> {
+        self.propose_inner(actor.into(), None, command, true).await
     }
 
-    async fn propose_as(
+    async fn propose_inner(
         &self,
         actor: String,
         idempotency_key: Option<String>,
         command: Command,
-        is_patient: bool,
-    ) -> Result<Applied, ProposeError> {
+        is_background: bool,
+    ) -> Result<AppliedCommand, ProposeError> {
         let needed = command.feature_level();
         if !self.read(|state| state.cluster().supports(needed)) {
             return Err(ProposeError::NotSupported { needed });
         }
-        let (waiting, answer) = self.wait().await?;
+        let (waiter, response) = self.new_waiter().await?;
         let proposal = Proposal {
             actor,
             idempotency_key,
             command,
-            waiting,
+            waiter,
         };
-        let added = self.gatherings.add(proposal, is_patient);
+        let added = self.batcher.add(proposal, is_background);
         if added.ok_or_else(stopped)? {
-            self.wakes.send(Wake::Gathered).map_err(|_| stopped())?;
+            self.wakeups
+                .send(Wakeup::ProposalsQueued)
+                .map_err(|_| stopped())?;
         }
-        answer.await.map_err(|_| stopped())?
+        response.await.map_err(|_| stopped())?
     }
 
-    async fn wait(
+    async fn new_waiter(
         &self,
-    ) -> Result<(Waiting, oneshot::Receiver<Result<Applied, ProposeError>>), ProposeError> {
+    ) -> Result<
+        (
+            Waiter,
+            oneshot::Receiver<Result<AppliedCommand, ProposeError>>,
+        ),
+        ProposeError,
+    > {
         let permit = Arc::clone(&self.permits)
             .acquire_owned()
             .await
             .map_err(|_| stopped())?;
-        let (reply, answer) = oneshot::channel();
-        let waiting = Waiting {
+        let (reply, response) = oneshot::channel();
+        let waiter = Waiter {
             reply,
             _permit: permit,
         };
-        Ok((waiting, answer))
+        Ok((waiter, response))
     }
 
     /// Changes who belongs to the group, and waits until that is agreed on.
     pub async fn change_membership(
         &self,
         change: MembershipChange,
-    ) -> Result<Applied, ProposeError> {
-        let (waiting, answer) = self.wait().await?;
-        self.wakes
-            .send(Wake::ChangeMembership { change, waiting })
+    ) -> Result<AppliedCommand, ProposeError> {
+        let (waiter, response) = self.new_waiter().await?;
+        self.wakeups
+            .send(Wakeup::ChangeMembership { change, waiter })
             .map_err(|_| stopped())?;
-        answer.await.map_err(|_| stopped())?
+        response.await.map_err(|_| stopped())?
     }
 
     /// Asks another member to lead. That it does is seen by [`DriverHandle::watch_role`].
-    pub fn transfer_lead(&self, to: u64) -> Result<(), ProposeError> {
-        self.wakes
-            .send(Wake::TransferLead(to))
+    pub fn transfer_leader(&self, to: u64) -> Result<(), ProposeError> {
+        self.wakeups
+            .send(Wakeup::TransferLeader(to))
             .map_err(|_| stopped())
     }
 
     /// The group as this member sees it.
     pub async fn status(&self) -> Result<GroupStatus, ProposeError> {
-        let (reply, answer) = oneshot::channel();
-        self.wakes
-            .send(Wake::Status(reply))
+        let (reply, response) = oneshot::channel();
+        self.wakeups
+            .send(Wakeup::Status(reply))
             .map_err(|_| stopped())?;
-        answer.await.map_err(|_| stopped())
+        response.await.map_err(|_| stopped())
     }
 
     /// Reads the applied state. Keep it short: applies wait meanwhile.
-    pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
-        look(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+    pub fn read<R>(&self, reader: impl FnOnce(&State) -> R) -> R {
+        reader(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Waits until the state holds everything acknowledged before the call, by raft's ReadIndex; then
     /// [`DriverHandle::read`] is linearizable. Answers the index.
     pub async fn linearize(&self) -> Result<u64, ProposeError> {
-        let (reply, answer) = oneshot::channel();
-        self.wakes.send(Wake::Read(reply)).map_err(|_| stopped())?;
-        let index = answer.await.map_err(|_| stopped())??;
+        let (reply, response) = oneshot::channel();
+        self.wakeups
+            .send(Wakeup::Read(reply))
+            .map_err(|_| stopped())?;
+        let index = response.await.map_err(|_| stopped())??;
         let mut applied = self.applied.clone();
         applied
             .wait_for(|applied| *applied >= index)
@@ -258,36 +268,36 @@ impl DriverHandle {
 
     /// Hands in a peer's message, already authenticated.
     pub fn step(&self, message: Message) -> Result<(), ProposeError> {
-        self.wakes
-            .send(Wake::Message(Box::new(message)))
+        self.wakeups
+            .send(Wakeup::Message(Box::new(message)))
             .map_err(|_| stopped())
     }
 
     /// Hands in the leader's snapshot: its message, and what was received of its file.
-    pub(crate) fn receive(
+    pub(crate) fn receive_snapshot(
         &self,
         message: Box<Message>,
-        received: Received,
+        received: ReceivedSnapshot,
     ) -> Result<(), ProposeError> {
-        self.wakes
-            .send(Wake::Received { message, received })
+        self.wakeups
+            .send(Wakeup::SnapshotReceived { message, received })
             .map_err(|_| stopped())
     }
 
     /// Says whether a snapshot has reached a peer: raft sends it nothing more before.
-    pub(crate) fn snapshot_sent(&self, to: u64, arrived: bool) {
+    pub(crate) fn report_snapshot(&self, to: u64, arrived: bool) {
         // A driver that has stopped wants to know nothing.
-        let _ = self.wakes.send(Wake::SnapshotSent { to, arrived });
+        let _ = self.wakeups.send(Wakeup::SnapshotSent { to, arrived });
     }
 
     /// Says that a peer cannot be reached.
-    pub(crate) fn unreachable(&self, peer: u64) {
-        let _ = self.wakes.send(Wake::Unreachable(peer));
+    pub(crate) fn report_unreachable(&self, peer: u64) {
+        let _ = self.wakeups.send(Wakeup::Unreachable(peer));
     }
 
     /// Says that nobody listens at a peer's address.
-    pub(crate) fn gone(&self, peer: u64) {
-        let _ = self.wakes.send(Wake::Gone(peer));
+    pub(crate) fn report_peer_down(&self, peer: u64) {
+        let _ = self.wakeups.send(Wakeup::PeerDown(peer));
     }
 
     /// Who leads, as far as this member knows.
@@ -297,12 +307,12 @@ impl DriverHandle {
 
     /// The file of a snapshot that holds everything acknowledged before the call.
     pub async fn snapshot(&self) -> Result<File, ProposeError> {
-        let (reply, answer) = oneshot::channel();
-        self.wakes
-            .send(Wake::Snapshot(reply))
+        let (reply, response) = oneshot::channel();
+        self.wakeups
+            .send(Wakeup::Snapshot(reply))
             .map_err(|_| stopped())?;
-        let file = answer.await.map_err(|_| stopped())?;
-        file.map_err(|error| ProposeError::Refused(error.to_string()))
+        let file = response.await.map_err(|_| stopped())?;
+        file.map_err(|error| ProposeError::Rejected(error.to_string()))
     }
 
     /// Index up to which the state is applied.
@@ -316,8 +326,8 @@ impl DriverHandle {
     }
 
     /// Follows in which term this member leads, if it does.
-    pub fn watch_led_term(&self) -> watch::Receiver<Option<u64>> {
-        self.led_term.clone()
+    pub fn watch_leader_term(&self) -> watch::Receiver<Option<u64>> {
+        self.leader_term.clone()
     }
 
     /// Follows who leads.
@@ -328,7 +338,7 @@ impl DriverHandle {
     /// Every applied command from now on, in order. A receiver that falls behind by more than
     /// [`DriverConfig::event_buffer`] gets `Lagged` and must read the state anew; one that gets
     /// `Closed` outlived the driver.
-    pub fn subscribe(&self) -> broadcast::Receiver<Applied> {
+    pub fn subscribe(&self) -> broadcast::Receiver<AppliedCommand> {
         self.events
             .upgrade()
             .map_or_else(|| broadcast::channel(1).1, |events| events.subscribe())

@@ -16,4 +16,4 @@ pub use caller::Caller;
 pub use clock::now_us;
 pub use config::{Clock, DriverConfig};
 pub use event_loop::{DriverThread, start};
-pub use handle::{Applied, DriverHandle, ProposeError};
+pub use handle::{AppliedCommand, DriverHandle, ProposeError};

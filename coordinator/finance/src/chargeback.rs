@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// Cost that no run caused, in millionths of the currency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Shared {
+pub struct SharedCharges {
     /// Devices that no run held, at list prices.
     pub idle_micro: u64,
     /// The platform's own.
@@ -23,7 +23,7 @@ pub struct CentreCost {
     /// The discounts that they got.
     pub discount_micro: u64,
     /// Its part of the shared cost.
-    pub shared: Shared,
+    pub shared: SharedCharges,
 }
 
 /// A month's cost by cost centre.
@@ -32,7 +32,7 @@ pub struct Chargeback {
     /// By cost centre; `None`: runs that match no rule.
     pub centres: BTreeMap<Option<String>, CentreCost>,
     /// Shared cost that is spread over nobody.
-    pub kept: Shared,
+    pub unallocated: SharedCharges,
 }
 
 impl Statement {
@@ -40,13 +40,13 @@ impl Statement {
     pub fn chargeback(&self) -> Chargeback {
         let policy = &self.month.rules.policy;
         let mut centres: BTreeMap<Option<String>, CentreCost> = BTreeMap::new();
-        for (key, amount) in &self.uses {
+        for (key, amount) in &self.usage {
             let centre = centres.entry(key.cost_centre.clone()).or_default();
             centre.gpu_milli_us += amount.gpu_milli_us;
             centre.usage_micro = centre.usage_micro.saturating_add(amount.charged_micro);
             centre.discount_micro = centre.discount_micro.saturating_add(amount.discount_micro);
         }
-        if self.is_whole {
+        if self.has_all_tenants {
             for name in policy.cost_centres.values() {
                 centres.entry(Some(name.clone())).or_default();
             }
@@ -57,43 +57,49 @@ impl Statement {
             SharedCost::Even => u64::from(name.is_some()),
         };
         let weights: Vec<u64> = centres.iter().map(weight).collect();
-        let mut kept = self.shared();
-        let idle = spread(kept.idle_micro, &weights);
-        let platform = spread(kept.platform_micro, &weights);
+        let mut unallocated = self.shared();
+        let idle = apportion(unallocated.idle_micro, &weights);
+        let platform = apportion(unallocated.platform_micro, &weights);
         for ((centre, idle_micro), platform_micro) in centres.values_mut().zip(idle).zip(platform) {
-            centre.shared = Shared {
+            centre.shared = SharedCharges {
                 idle_micro,
                 platform_micro,
             };
-            kept.idle_micro -= idle_micro;
-            kept.platform_micro -= platform_micro;
+            unallocated.idle_micro -= idle_micro;
+            unallocated.platform_micro -= platform_micro;
         }
-        Chargeback { centres, kept }
+        Chargeback {
+            centres,
+            unallocated,
+        }
     }
 
-    fn shared(&self) -> Shared {
-        if !self.is_whole {
-            return Shared::default();
+    fn shared(&self) -> SharedCharges {
+        if !self.has_all_tenants {
+            return SharedCharges::default();
         }
         let month = &self.month;
         let idle = self.idle().into_iter();
         let idle = idle.map(|(key, time)| cost_micro(time, key.list_price_micro));
-        let passed = [
+        let elapsed_and_remaining = [
             month.until_us - month.start_us,
             month.end_us - month.until_us,
         ];
-        Shared {
+        SharedCharges {
             idle_micro: idle.fold(0, u64::saturating_add),
-            platform_micro: spread(month.rules.policy.platform_cost_micro, &passed)[0],
+            platform_micro: apportion(
+                month.rules.policy.platform_cost_micro,
+                &elapsed_and_remaining,
+            )[0],
         }
     }
 }
 
 /// Divides an amount in proportion to weights. Millionths that rounding leaves over go to the largest remainders, the
 /// first of equal ones first. Without any weight nobody gets anything.
-pub(crate) fn spread(amount: u64, weights: &[u64]) -> Vec<u64> {
-    let whole: u128 = weights.iter().copied().map(u128::from).sum();
-    if whole == 0 {
+pub(crate) fn apportion(amount: u64, weights: &[u64]) -> Vec<u64> {
+    let total_weight: u128 = weights.iter().copied().map(u128::from).sum();
+    if total_weight == 0 {
         return vec![0; weights.len()];
     }
     let exact = |index: usize| u128::from(amount) * u128::from(weights[index]);
@@ -101,11 +107,11 @@ pub(crate) fn spread(amount: u64, weights: &[u64]) -> Vec<u64> {
     // No part is larger than the amount.
     let mut parts: Vec<u64> = order
         .iter()
-        .map(|index| (exact(*index) / whole) as u64)
+        .map(|index| (exact(*index) / total_weight) as u64)
         .collect();
-    let left = amount - parts.iter().sum::<u64>();
-    order.sort_by_key(|index| std::cmp::Reverse(exact(*index) % whole));
-    for index in order.into_iter().take(left as usize) {
+    let remainder = amount - parts.iter().sum::<u64>();
+    order.sort_by_key(|index| std::cmp::Reverse(exact(*index) % total_weight));
+    for index in order.into_iter().take(remainder as usize) {
         parts[index] += 1;
     }
     parts

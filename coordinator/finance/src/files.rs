@@ -9,7 +9,7 @@ use parquet::schema::parser::parse_message_type;
 use platform_spec::{DAY_US, Date};
 use std::sync::Arc;
 
-const ROWS_IN_A_GROUP: usize = 100_000;
+const ROW_GROUP_SIZE: usize = 100_000;
 
 /// A file could not be encoded.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ pub fn focus_csv(statement: &Statement) -> Result<Vec<u8>, FileError> {
     writer.write_record(COLUMNS.iter().map(|(name, _)| name))?;
     for row in rows(statement) {
         writer.write_record(COLUMNS.iter().map(|(_, column)| match column {
-            Column::Text(value) => value(&row).map(as_text).unwrap_or_default(),
+            Column::Text(value) => value(&row).map(escape_formula).unwrap_or_default(),
             Column::Number(value) => value(&row).map(decimal).unwrap_or_default(),
             Column::Time(value) => timestamp(value(&row)),
         }))?;
@@ -40,7 +40,7 @@ pub fn focus_csv(statement: &Statement) -> Result<Vec<u8>, FileError> {
 }
 
 /// A spreadsheet would compute text that begins like a formula, and users choose the names of runs.
-fn as_text(text: String) -> String {
+fn escape_formula(text: String) -> String {
     match text.starts_with(['=', '+', '-', '@', '\t', '\r']) {
         true => format!("'{text}"),
         false => text,
@@ -64,7 +64,7 @@ fn timestamp(at_us: u64) -> String {
     let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
     format!(
         "{}T{hours:02}:{minutes:02}:{:02}Z",
-        Date::of(at_us),
+        Date::from_unix_us(at_us),
         seconds % 60
     )
 }
@@ -83,7 +83,7 @@ pub fn focus_parquet(statement: &Statement) -> Result<Vec<u8>, FileError> {
         fields.collect::<String>()
     ))?;
     let mut file = SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::default())?;
-    for rows in rows(statement).chunks(ROWS_IN_A_GROUP) {
+    for rows in rows(statement).chunks(ROW_GROUP_SIZE) {
         let mut group = file.next_row_group()?;
         for (name, column) in COLUMNS {
             let missing = || ParquetError::General(format!("the schema has no column {name}"));

@@ -3,7 +3,7 @@
 //! `BilledCost` adds up to the ledger. Usage is billed at its list price and a discount is a credit beside it. Idle devices
 //! are not in the ledger, so they bill nothing and show their worth in `ListCost`.
 
-use crate::statement::{Resource, Statement, Use};
+use crate::statement::{Resource, Statement, UsageKey};
 use coordinator_core::budgets::CHARGE_PER_MICRO;
 
 /// Decimal places of every number: with fewer, price times quantity would not give the cost of a short run.
@@ -14,7 +14,7 @@ const PROVIDER: &str = "ML Platform";
 const UNIT: &str = "GPU-Hours";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ChargeKind {
     Usage,
     Discount,
     Idle,
@@ -23,9 +23,9 @@ enum Kind {
 /// One charge. Numbers have [`PLACES`] decimal places.
 pub(crate) struct Row<'a> {
     statement: &'a Statement,
-    kind: Kind,
+    kind: ChargeKind,
     /// Absent for idle devices.
-    used: Option<&'a Use>,
+    used: Option<&'a UsageKey>,
     day: (u64, u64),
     device_model: &'a str,
     list_price_micro: u64,
@@ -67,12 +67,12 @@ pub(crate) const COLUMNS: &[(&str, Column)] = &[
     ("CommitmentDiscountStatus", Text(|_| None)),
     (
         "ConsumedQuantity",
-        Number(|row| row.hours().map(|hours| row.unless_idle(hours))),
+        Number(|row| row.hours().map(|hours| row.zero_if_idle(hours))),
     ),
     ("ConsumedUnit", Text(|row| row.hours().and(text(UNIT)))),
     (
         "ContractedCost",
-        Number(|row| Some(row.unless_idle(row.list_cost()))),
+        Number(|row| Some(row.zero_if_idle(row.list_cost()))),
     ),
     ("ContractedUnitPrice", Number(|row| row.contracted_price())),
     ("EffectiveCost", Number(|row| Some(row.billed))),
@@ -148,7 +148,7 @@ fn text(text: &str) -> Option<String> {
 /// The rows of a statement: usage with its discounts by day, then idle devices by day.
 pub(crate) fn rows(statement: &Statement) -> Vec<Row<'_>> {
     let mut rows = Vec::new();
-    for (used, amount) in &statement.uses {
+    for (used, amount) in &statement.usage {
         let row = |kind, billed_micro: i128| Row {
             statement,
             kind,
@@ -161,11 +161,11 @@ pub(crate) fn rows(statement: &Statement) -> Vec<Row<'_>> {
         };
         let discount_micro = i128::from(amount.discount_micro);
         rows.push(row(
-            Kind::Usage,
+            ChargeKind::Usage,
             i128::from(amount.charged_micro) + discount_micro,
         ));
         if discount_micro > 0 {
-            rows.push(row(Kind::Discount, -discount_micro));
+            rows.push(row(ChargeKind::Discount, -discount_micro));
         }
     }
     rows.extend(
@@ -174,7 +174,7 @@ pub(crate) fn rows(statement: &Statement) -> Vec<Row<'_>> {
             .into_iter()
             .map(|(idle, gpu_milli_us)| Row {
                 statement,
-                kind: Kind::Idle,
+                kind: ChargeKind::Idle,
                 used: None,
                 day: idle.day,
                 device_model: idle.device_model,
@@ -189,9 +189,9 @@ pub(crate) fn rows(statement: &Statement) -> Vec<Row<'_>> {
 impl Row<'_> {
     fn by_kind(&self, usage: &str, discount: &str, idle: &str) -> Option<String> {
         text(match self.kind {
-            Kind::Usage => usage,
-            Kind::Discount => discount,
-            Kind::Idle => idle,
+            ChargeKind::Usage => usage,
+            ChargeKind::Discount => discount,
+            ChargeKind::Idle => idle,
         })
     }
 
@@ -202,14 +202,18 @@ impl Row<'_> {
         })
     }
 
-    fn unless_idle(&self, number: i128) -> i128 {
-        if self.kind == Kind::Idle { 0 } else { number }
+    fn zero_if_idle(&self, number: i128) -> i128 {
+        if self.kind == ChargeKind::Idle {
+            0
+        } else {
+            number
+        }
     }
 
     /// A credit has no quantity and no unit price.
     fn hours(&self) -> Option<i128> {
         let hours = self.gpu_milli_us * ONE.unsigned_abs() / CHARGE_PER_MICRO;
-        (self.kind != Kind::Discount).then_some(hours.cast_signed())
+        (self.kind != ChargeKind::Discount).then_some(hours.cast_signed())
     }
 
     fn list_price(&self) -> Option<i128> {
@@ -218,7 +222,7 @@ impl Row<'_> {
     }
 
     fn contracted_price(&self) -> Option<i128> {
-        self.list_price().map(|price| self.unless_idle(price))
+        self.list_price().map(|price| self.zero_if_idle(price))
     }
 
     /// FOCUS wants the product here, where the ledger rounds each of its rows down to a millionth.
@@ -235,10 +239,10 @@ impl Row<'_> {
     fn description(&self) -> String {
         let model = self.device_model;
         match (self.kind, self.used) {
-            (Kind::Discount, Some(used)) => {
+            (ChargeKind::Discount, Some(used)) => {
                 format!("Discount of {} % on {model}", used.discount_percent)
             }
-            (Kind::Idle, _) => format!("Idle {model}: held by no run"),
+            (ChargeKind::Idle, _) => format!("Idle {model}: held by no run"),
             _ => format!("Use of {model}"),
         }
     }

@@ -11,8 +11,8 @@ mod statement;
 #[cfg(test)]
 mod tests;
 
-pub use chargeback::{CentreCost, Chargeback, Shared};
+pub use chargeback::{CentreCost, Chargeback, SharedCharges};
 pub use files::{FileError, focus_csv, focus_parquet};
 pub use month::Month;
 pub use prices::{Span, discount_spans, price_spans};
-pub use statement::{Served, Statement};
+pub use statement::{ServingRuns, Statement};

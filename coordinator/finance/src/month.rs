@@ -17,13 +17,13 @@ pub struct Month {
     pub until_us: u64,
     /// The rules in force at `until_us`.
     pub rules: ChargebackRules,
-    pub(crate) slices: Vec<Slice>,
+    pub(crate) periods: Vec<PricePeriod>,
     pub(crate) devices: BTreeMap<NodeName, Vec<NodeDevices>>,
 }
 
 /// A day, or the part of one between changes of the price list.
 #[derive(Debug, Clone)]
-pub(crate) struct Slice {
+pub(crate) struct PricePeriod {
     pub start_us: u64,
     pub end_us: u64,
     /// Start and end of its day.
@@ -38,21 +38,21 @@ impl Month {
         let name = date.month_text();
         let (start_us, end_us) = zone.month(date);
         let until_us = now_us.clamp(start_us, end_us);
-        let mut slices = Vec::new();
+        let mut periods = Vec::new();
         let mut at_us = start_us;
         while at_us < until_us {
             let day = zone.day(at_us);
-            let begun = history.prices.partition_point(|list| list.from_us <= at_us);
+            let started = history.prices.partition_point(|list| list.from_us <= at_us);
             let change_us = history
                 .prices
-                .get(begun)
+                .get(started)
                 .map_or(u64::MAX, |next| next.from_us);
             let end_us = day.1.min(change_us).min(until_us);
-            slices.push(Slice {
+            periods.push(PricePeriod {
                 start_us: at_us,
                 end_us,
                 day,
-                prices: history.prices[..begun].last().cloned(),
+                prices: history.prices[..started].last().cloned(),
             });
             at_us = end_us;
         }
@@ -63,7 +63,7 @@ impl Month {
             start_us,
             end_us,
             until_us,
-            slices,
+            periods,
             devices: history.devices.clone(),
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Span<T> {
     /// Whose value it is.
-    pub of: String,
+    pub key: String,
     /// The value.
     pub value: T,
     /// From when, in microseconds since 1970.
@@ -29,11 +29,12 @@ pub fn price_spans(lists: &[PriceList], scheduled: &[ScheduledPrice]) -> Vec<Spa
         }
     }
     spans(&lists, |list| {
-        let own = list
+        let by_model = list
             .by_model_micro
             .iter()
             .map(|(model, micro)| (model.clone(), *micro));
-        own.chain([(String::new(), list.default_micro)])
+        by_model
+            .chain([(String::new(), list.default_micro)])
             .map(|(model, micro)| (model, (micro, list.currency.clone())))
             .collect()
     })
@@ -52,19 +53,21 @@ fn spans<T: PartialEq>(
     for list in lists {
         let mut values = values(list);
         for span in spans.iter_mut().filter(|span| span.until_us.is_none()) {
-            if values.get(&span.of) == Some(&span.value) {
-                values.remove(&span.of);
+            if values.get(&span.key) == Some(&span.value) {
+                values.remove(&span.key);
             } else {
                 span.until_us = Some(list.from_us);
             }
         }
-        spans.extend(values.into_iter().map(|(of, value)| Span {
-            of,
+        spans.extend(values.into_iter().map(|(key, value)| Span {
+            key,
             value,
             from_us: list.from_us,
             until_us: None,
         }));
     }
-    spans.sort_by(|one, other| (one.of.is_empty(), &one.of).cmp(&(other.of.is_empty(), &other.of)));
+    spans.sort_by(|one, other| {
+        (one.key.is_empty(), &one.key).cmp(&(other.key.is_empty(), &other.key))
+    });
     spans
 }

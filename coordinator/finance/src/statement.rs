@@ -1,6 +1,6 @@
 //! A month's ledger rows, summed by day and by run or model version, and the time in which devices were held by nobody.
 
-use crate::month::{Month, Slice};
+use crate::month::{Month, PricePeriod};
 use coordinator_core::costs::{ChargebackRules, NodeDevices};
 use platform_spec::{
     LedgerRow, NodeName, PoolName, RunId, TenantName, UserName, WHOLE_DEVICE_MILLI, cost_micro,
@@ -9,7 +9,7 @@ use platform_spec::{
 use std::collections::BTreeMap;
 
 /// The runs that deployments made, each with its name and the version of the model that it served.
-pub type Served = BTreeMap<RunId, (String, u64)>;
+pub type ServingRuns = BTreeMap<RunId, (String, u64)>;
 
 /// What used the devices.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ pub(crate) enum Resource {
 
 /// What the ledger rows of one sum have in common.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Use {
+pub(crate) struct UsageKey {
     pub day: (u64, u64),
     pub resource: Resource,
     pub model: Option<String>,
@@ -41,7 +41,7 @@ pub(crate) struct Use {
 
 /// A sum of ledger rows.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Amount {
+pub(crate) struct UsageTotals {
     pub gpu_milli_us: u128,
     /// What the ledger charged, after the discount.
     pub charged_micro: u64,
@@ -50,7 +50,7 @@ pub(crate) struct Amount {
 
 /// Devices of one model that no run held, in one day and at one list price.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Idle<'a> {
+pub(crate) struct IdleKey<'a> {
     pub day: (u64, u64),
     pub device_model: &'a str,
     pub list_price_micro: u64,
@@ -64,22 +64,22 @@ pub struct Statement {
     /// ISO 4217 code.
     pub currency: String,
     /// Whether it gets the rows of all tenants. Only then does it know the shared cost.
-    pub is_whole: bool,
-    served: Served,
-    pub(crate) uses: BTreeMap<Use, Amount>,
+    pub has_all_tenants: bool,
+    served: ServingRuns,
+    pub(crate) usage: BTreeMap<UsageKey, UsageTotals>,
     /// For each slice of the month, by node and device model.
     held: BTreeMap<(NodeName, String), Vec<u128>>,
 }
 
 impl Statement {
     /// A statement without rows.
-    pub fn new(month: Month, currency: String, served: Served, is_whole: bool) -> Self {
+    pub fn new(month: Month, currency: String, served: ServingRuns, has_all_tenants: bool) -> Self {
         Self {
             month,
             currency,
-            is_whole,
+            has_all_tenants,
             served,
-            uses: BTreeMap::new(),
+            usage: BTreeMap::new(),
             held: BTreeMap::new(),
         }
     }
@@ -99,20 +99,20 @@ impl Statement {
             },
         };
         let cost_centre = cost_centre(&self.month.rules, row);
-        let slices = &self.month.slices;
+        let periods = &self.month.periods;
         let held = self.held.entry((row.node.clone(), device_model.clone()));
-        let held = held.or_insert_with(|| vec![0; slices.len()]);
-        for (slice, held) in slices.iter().zip(held) {
+        let held = held.or_insert_with(|| vec![0; periods.len()]);
+        for (period, held) in periods.iter().zip(held) {
             let (start_us, end_us) = (
-                row.start_us.max(slice.start_us),
-                row.end_us.min(slice.end_us),
+                row.start_us.max(period.start_us),
+                row.end_us.min(period.end_us),
             );
             if start_us >= end_us {
                 continue;
             }
-            let (list_price_micro, discount_percent) = list_price(slice, device_model, row);
-            let key = Use {
-                day: slice.day,
+            let (list_price_micro, discount_percent) = list_price(period, device_model, row);
+            let key = UsageKey {
+                day: period.day,
                 resource: resource.clone(),
                 model: row.model.clone(),
                 tenant: row.tenant.clone(),
@@ -126,7 +126,7 @@ impl Statement {
             };
             let time = gpu_milli_us(row.share_milli, start_us, end_us);
             let charged_micro = row.cost_within_micro(start_us, end_us);
-            let amount = self.uses.entry(key).or_default();
+            let amount = self.usage.entry(key).or_default();
             *held += time;
             amount.gpu_milli_us += time;
             amount.charged_micro = amount.charged_micro.saturating_add(charged_micro);
@@ -139,23 +139,23 @@ impl Statement {
     }
 
     /// Thousandths of devices times microseconds in which nodes were there and no run held them.
-    pub(crate) fn idle(&self) -> BTreeMap<Idle<'_>, u128> {
+    pub(crate) fn idle(&self) -> BTreeMap<IdleKey<'_>, u128> {
         let mut idle = BTreeMap::new();
-        if !self.is_whole {
+        if !self.has_all_tenants {
             return idle;
         }
-        for (index, slice) in self.month.slices.iter().enumerate() {
-            let Some(prices) = &slice.prices else {
+        for (index, period) in self.month.periods.iter().enumerate() {
+            let Some(prices) = &period.prices else {
                 continue;
             };
             for (node, history) in &self.month.devices {
-                for (device_model, present) in present(history, slice) {
+                for (device_model, capacity) in capacity(history, period) {
                     let held = self.held.get(&(node.clone(), device_model.to_owned()));
                     // A run that is kept on a lost node holds devices that do not count as present.
-                    let unused = present.saturating_sub(held.map_or(0, |held| held[index]));
+                    let unused = capacity.saturating_sub(held.map_or(0, |held| held[index]));
                     if unused > 0 {
-                        let key = Idle {
-                            day: slice.day,
+                        let key = IdleKey {
+                            day: period.day,
                             device_model,
                             list_price_micro: prices.price_micro(device_model),
                         };
@@ -184,9 +184,9 @@ fn cost_centre<'a>(rules: &'a ChargebackRules, row: &LedgerRow) -> Option<&'a st
 
 /// The list price behind a row, and its discount in percent. The ledger has only the price that was charged: where no
 /// discount of that time explains it, that price is the list price.
-fn list_price(slice: &Slice, device_model: &str, row: &LedgerRow) -> (u64, u32) {
+fn list_price(period: &PricePeriod, device_model: &str, row: &LedgerRow) -> (u64, u32) {
     let charged = row.price_per_gpu_hour_micro;
-    let discounted = slice.prices.as_ref().and_then(|prices| {
+    let discounted = period.prices.as_ref().and_then(|prices| {
         let list = prices.price_micro(device_model);
         let mut percents = prices.discounts.values().copied();
         let percent = percents
@@ -197,21 +197,21 @@ fn list_price(slice: &Slice, device_model: &str, row: &LedgerRow) -> (u64, u32) 
 }
 
 /// Thousandths of devices times microseconds that a node had within a slice, by model.
-fn present<'a>(history: &'a [NodeDevices], slice: &Slice) -> BTreeMap<&'a str, u128> {
-    let mut present = BTreeMap::new();
-    let begun = history.partition_point(|devices| devices.from_us <= slice.start_us);
-    let mut end_us = slice.end_us;
-    let within = history.partition_point(|devices| devices.from_us < slice.end_us);
-    for devices in history[begun.saturating_sub(1)..within].iter().rev() {
+fn capacity<'a>(history: &'a [NodeDevices], period: &PricePeriod) -> BTreeMap<&'a str, u128> {
+    let mut capacity = BTreeMap::new();
+    let started = history.partition_point(|devices| devices.from_us <= period.start_us);
+    let mut end_us = period.end_us;
+    let within = history.partition_point(|devices| devices.from_us < period.end_us);
+    for devices in history[started.saturating_sub(1)..within].iter().rev() {
         let each = gpu_milli_us(
             WHOLE_DEVICE_MILLI,
-            devices.from_us.max(slice.start_us),
+            devices.from_us.max(period.start_us),
             end_us,
         );
         for (model, count) in &devices.by_model {
-            *present.entry(model.as_str()).or_default() += each * u128::from(*count);
+            *capacity.entry(model.as_str()).or_default() += each * u128::from(*count);
         }
         end_us = devices.from_us;
     }
-    present
+    capacity
 }

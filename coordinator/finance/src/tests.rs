@@ -1,6 +1,6 @@
 //! Months with round figures, whose sums can be checked by hand, and months of awkward rows, whose sums must still agree.
 
-use crate::chargeback::spread;
+use crate::chargeback::apportion;
 use crate::*;
 use coordinator_core::costs::{ChargebackRules, FinanceHistory, NodeDevices, PriceList};
 use platform_spec::{
@@ -98,9 +98,9 @@ fn row(run: u64, tenant: &str, start_us: u64, end_us: u64, price_micro: u64) -> 
 }
 
 /// Runs 8 and 9 serve version 3.
-fn statement(month: Month, rows: &[LedgerRow], is_whole: bool) -> Statement {
+fn statement(month: Month, rows: &[LedgerRow], has_all_tenants: bool) -> Statement {
     let served = [8, 9].map(|run| (RunId(run), ("train".to_owned(), 3)));
-    let mut statement = Statement::new(month, "EUR".to_owned(), served.into(), is_whole);
+    let mut statement = Statement::new(month, "EUR".to_owned(), served.into(), has_all_tenants);
     rows.iter().for_each(|row| statement.add(row));
     statement
 }
@@ -131,7 +131,7 @@ fn columns(statement: &Statement, names: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn usage_discounts_model_versions_and_idle_time_have_rows_of_their_own() {
+fn exports_separate_rows_for_usage_discounts_models_and_idle_time() {
     let rows = [
         row(1, "nlp", at(24, 20), at(26, 0), 1_500_000),
         row(8, "ads", at(25, 8), at(25, 9), 2_000_000),
@@ -167,7 +167,7 @@ fn usage_discounts_model_versions_and_idle_time_have_rows_of_their_own() {
 }
 
 #[test]
-fn months_add_up_to_the_ledger_in_every_zone() {
+fn monthly_totals_match_ledger_in_every_time_zone() {
     let mut history = history(SharedCost::Usage);
     history.prices = vec![list(0, 2_333_337), list(at(31, 7) + 13, 1_999_999)];
     let rows: Vec<LedgerRow> = (0..200_u64)
@@ -193,7 +193,7 @@ fn months_add_up_to_the_ledger_in_every_zone() {
     };
     for zone in [Zone::default(), berlin(), kathmandu] {
         let (mut billed, mut charged) = (0, 0);
-        for date in [OCTOBER, OCTOBER.first_after(1)] {
+        for date in [OCTOBER, OCTOBER.month_start_after(1)] {
             let statement = statement(Month::new(&zone, date, u64::MAX, &history), &rows, true);
             for cost in columns(&statement, &["BilledCost"]) {
                 let (whole, fraction) = cost.split_once('.').unwrap();
@@ -217,7 +217,7 @@ fn months_add_up_to_the_ledger_in_every_zone() {
 }
 
 #[test]
-fn shared_cost_is_spread_by_the_rule_of_the_month() {
+fn allocates_shared_cost_by_monthly_rule() {
     let atlas = LedgerRow {
         tags: [("project".to_owned(), "atlas".to_owned())].into(),
         ..row(2, "ads", at(3, 0), at(3, 15), 2_000_000)
@@ -247,7 +247,10 @@ fn shared_cost_is_spread_by_the_rule_of_the_month() {
             [0, 33_333_334, 33_333_333, 33_333_333, 0],
         ),
     ] {
-        let Chargeback { centres, kept } = october(&history(rule), &rows).chargeback();
+        let Chargeback {
+            centres,
+            unallocated,
+        } = october(&history(rule), &rows).chargeback();
         let usage: Vec<_> = centres
             .iter()
             .map(|(name, cost)| (name.as_deref(), cost.usage_micro, cost.discount_micro))
@@ -261,7 +264,10 @@ fn shared_cost_is_spread_by_the_rule_of_the_month() {
                 (Some("R"), 30_000_000, 10_000_000)
             ]
         );
-        let parts = centres.values().map(|cost| cost.shared).chain([kept]);
+        let parts = centres
+            .values()
+            .map(|cost| cost.shared)
+            .chain([unallocated]);
         let parts: (Vec<u64>, Vec<u64>) = parts
             .map(|part| (part.idle_micro, part.platform_micro))
             .unzip();
@@ -274,7 +280,7 @@ fn shared_cost_is_spread_by_the_rule_of_the_month() {
 }
 
 #[test]
-fn idle_time_follows_devices_and_prices_and_a_month_under_way_counts_until_now() {
+fn idle_cost_tracks_device_and_price_changes_in_current_month() {
     let mut history = history(SharedCost::Usage);
     history.prices = vec![list(at(1, 0), 2_000_000), list(at(1, 12), 3_000_000)];
     let node = vec![
@@ -284,17 +290,17 @@ fn idle_time_follows_devices_and_prices_and_a_month_under_way_counts_until_now()
     ];
     history.devices = [(NodeName::new("node-1").unwrap(), node)].into();
     let month = Month::new(&Zone::default(), OCTOBER, at(2, 0), &history);
-    let kept = statement(month, &[], true).chargeback().kept;
+    let unallocated = statement(month, &[], true).chargeback().unallocated;
     // Nobody used anything, so there is no proportion to spread by.
-    let expected = Shared {
+    let expected = SharedCharges {
         idle_micro: (8 * 2 + 4) * 2_000_000 + 12 * 4 * 3_000_000,
         platform_micro: 3_225_806,
     };
-    assert_eq!(kept, expected);
+    assert_eq!(unallocated, expected);
 }
 
 #[test]
-fn a_statement_of_some_tenants_says_nothing_of_the_others() {
+fn partial_statement_omits_idle_and_shared_cost() {
     let month = Month::new(&berlin(), OCTOBER, u64::MAX, &history(SharedCost::Even));
     let statement = statement(
         month,
@@ -302,17 +308,20 @@ fn a_statement_of_some_tenants_says_nothing_of_the_others() {
         false,
     );
     assert_eq!(columns(&statement, &["x_ChargeType"]), ["Usage"]);
-    let Chargeback { centres, kept } = statement.chargeback();
-    let shared: Vec<Shared> = centres
+    let Chargeback {
+        centres,
+        unallocated,
+    } = statement.chargeback();
+    let shared: Vec<SharedCharges> = centres
         .values()
         .map(|cost| cost.shared)
-        .chain([kept])
+        .chain([unallocated])
         .collect();
-    assert_eq!(shared, [Shared::default(); 2]);
+    assert_eq!(shared, [SharedCharges::default(); 2]);
 }
 
 #[test]
-fn names_stay_text() {
+fn csv_escapes_formulas_and_non_ascii_names() {
     let named = |run, name: &str| LedgerRow {
         run_name: name.to_owned(),
         tags: [("team".to_owned(), "é\"🚀".to_owned())].into(),
@@ -333,17 +342,17 @@ fn names_stay_text() {
 }
 
 #[test]
-fn spreading_loses_nothing() {
-    assert_eq!(spread(10, &[1, 2, 4]), [1, 3, 6]);
-    assert_eq!(spread(1, &[0, 5, 5]), [0, 1, 0]);
+fn apportion_preserves_total() {
+    assert_eq!(apportion(10, &[1, 2, 4]), [1, 3, 6]);
+    assert_eq!(apportion(1, &[0, 5, 5]), [0, 1, 0]);
     assert_eq!(
-        spread(u64::MAX, &[u64::MAX, u64::MAX]),
+        apportion(u64::MAX, &[u64::MAX, u64::MAX]),
         [1 << 63, u64::MAX >> 1]
     );
 }
 
 #[test]
-fn prices_are_listed_with_their_start_and_end() {
+fn lists_prices_with_validity_periods() {
     let mut lists = [list(10, 2), list(20, 2), list(30, 3)];
     lists[1].discounts.clear();
     let announced = ScheduledPrice {
@@ -354,7 +363,7 @@ fn prices_are_listed_with_their_start_and_end() {
     let spans = price_spans(&lists, &[announced]);
     let prices: Vec<_> = spans
         .iter()
-        .map(|span| (span.of.as_str(), span.value.0, span.from_us, span.until_us))
+        .map(|span| (span.key.as_str(), span.value.0, span.from_us, span.until_us))
         .collect();
     assert_eq!(
         prices,
@@ -373,9 +382,9 @@ fn prices_are_listed_with_their_start_and_end() {
 }
 
 #[test]
-fn a_month_is_four_digits_and_two() {
+fn parse_month_accepts_only_yyyy_mm() {
     assert_eq!(parse_month("2026-10"), Some(OCTOBER));
-    for wrong in [
+    for invalid in [
         "2026-13",
         "2026-00",
         "2026-1",
@@ -385,6 +394,6 @@ fn a_month_is_four_digits_and_two() {
         "2026-10-01",
         "",
     ] {
-        assert_eq!(parse_month(wrong), None, "{wrong}");
+        assert_eq!(parse_month(invalid), None, "{invalid}");
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! They are sent as downloads, so that a page among them cannot act as whoever opens it.
 
-use crate::entities::answer;
-use crate::error::Failure;
-use crate::files::{address_at, files_of, forget, keep, listed};
-use crate::locations::{Owner, Place, beneath, check_inner};
-use crate::request::Ask;
-use crate::runs::{self, ById, find};
+use crate::entities::respond;
+use crate::error::MlflowError;
+use crate::files::{file_sha256, files_of, list_folder, remove_files, save_file};
+use crate::locations::{ArtifactPath, Owner, check_relative, folder_prefix};
+use crate::request::Args;
+use crate::runs::{self, RunRef, find};
 use crate::{logged_models, traces};
 use axum::Json;
 use axum::body::Body;
@@ -19,13 +19,13 @@ use coordinator_api::server::{ApiError, App, Call};
 use coordinator_api::tracking::changes::Resource;
 use coordinator_tracking::check_not_log;
 use futures::TryStreamExt as _;
-use platform_spec::LARGEST_BLOB_BYTES;
+use platform_spec::MAX_BLOB_BYTES;
 use platform_spec::tracking::Artifact;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// What the files belong to, if the caller may see it.
-async fn resource(call: &Call, owner: &Owner) -> Result<Resource, Failure> {
+async fn resource(call: &Call, owner: &Owner) -> Result<Resource, MlflowError> {
     Ok(match owner {
         Owner::Run(run) => call.run_resource(&find(call, run).await?),
         Owner::Model(id) => logged_models::find(call, id).await?.resource(),
@@ -40,9 +40,9 @@ fn protect_log(owner: &Owner, path: &str) -> Result<(), ApiError> {
     }
 }
 
-fn nothing_at(path: &str) -> Failure {
-    let shown: String = path.chars().take(200).collect();
-    Failure::missing(format!("there is no file {shown:?}"))
+fn file_not_found(path: &str) -> MlflowError {
+    let excerpt: String = path.chars().take(200).collect();
+    MlflowError::not_found(format!("there is no file {excerpt:?}"))
 }
 
 /// PUT mlflow-artifacts/artifacts/PATH.
@@ -50,33 +50,33 @@ pub async fn write(
     call: Call,
     Path(params): Path<Vec<(String, String)>>,
     request: Request,
-) -> Result<(), Failure> {
-    let path = last(params);
-    let place = Place::parse(&path)?.filter(|place| !place.path.is_empty());
-    let place = place.ok_or_else(|| {
-        Failure::invalid(format!(
+) -> Result<(), MlflowError> {
+    let path = last_param(params);
+    let target = ArtifactPath::parse(&path)?.filter(|target| !target.path.is_empty());
+    let target = target.ok_or_else(|| {
+        MlflowError::invalid(format!(
             "{path:?} belongs to no run; allowed are paths below the artifact_uri of a run or a model"
         ))
     })?;
-    let resource = resource(&call, &place.owner).await?;
-    protect_log(&place.owner, &place.path)?;
+    let resource = resource(&call, &target.owner).await?;
+    protect_log(&target.owner, &target.path)?;
     call.authorize_logging(&resource).await?;
     let bytes = request.into_body().into_data_stream();
     let bytes = bytes.map_err(std::io::Error::other);
-    let (sha256, size_bytes) = call.app.blobs.take(bytes, LARGEST_BLOB_BYTES).await?;
+    let (sha256, size_bytes) = call.app.blobs.put_unhashed(bytes, MAX_BLOB_BYTES).await?;
     let file = Artifact {
-        path: place.path.clone(),
+        path: target.path.clone(),
         sha256,
         size_bytes,
     };
-    if let Some(old) = address_at(&call.app, &place).await? {
+    if let Some(old) = file_sha256(&call.app, &target).await? {
         call.audit_replacement(&resource.name, &old, &file).await?;
     }
-    keep(&call.app, &place, file).await
+    save_file(&call.app, &target, file).await
 }
 
 /// The part of the path behind the version of the API.
-fn last(params: Vec<(String, String)>) -> String {
+fn last_param(params: Vec<(String, String)>) -> String {
     params
         .into_iter()
         .last()
@@ -88,17 +88,17 @@ fn last(params: Vec<(String, String)>) -> String {
 pub async fn read(
     call: Call,
     Path(params): Path<Vec<(String, String)>>,
-) -> Result<Response, Failure> {
-    let path = last(params);
-    let place = Place::parse(&path)?.ok_or_else(|| nothing_at(&path))?;
-    resource(&call, &place.owner).await?;
-    send(&call.app, &place).await
+) -> Result<Response, MlflowError> {
+    let path = last_param(params);
+    let target = ArtifactPath::parse(&path)?.ok_or_else(|| file_not_found(&path))?;
+    resource(&call, &target.owner).await?;
+    send(&call.app, &target).await
 }
 
-async fn send(app: &App, place: &Place) -> Result<Response, Failure> {
-    let mut files = files_of(app, &place.owner).await?.into_iter();
-    let file = files.find(|file| file.path == place.path);
-    let file = file.ok_or_else(|| nothing_at(&place.path))?;
+async fn send(app: &App, target: &ArtifactPath) -> Result<Response, MlflowError> {
+    let mut files = files_of(app, &target.owner).await?.into_iter();
+    let file = files.find(|file| file.path == target.path);
+    let file = file.ok_or_else(|| file_not_found(&target.path))?;
     let bytes = app.blobs.get(&file.sha256).await?;
     let name = file.path.rsplit('/').next().unwrap_or_default();
     let headers = [
@@ -123,72 +123,74 @@ fn attachment(name: &str) -> String {
 pub async fn remove(
     call: Call,
     Path(params): Path<Vec<(String, String)>>,
-) -> Result<Json<Value>, Failure> {
-    let path = last(params);
-    let place = Place::parse(&path)?.ok_or_else(|| nothing_at(&path))?;
-    let resource = resource(&call, &place.owner).await?;
+) -> Result<Json<Value>, MlflowError> {
+    let path = last_param(params);
+    let target = ArtifactPath::parse(&path)?.ok_or_else(|| file_not_found(&path))?;
+    let resource = resource(&call, &target.owner).await?;
     call.require_owner(&resource)?;
-    let folder = beneath(&place.path);
-    let files = files_of(&call.app, &place.owner).await?.into_iter();
+    let folder = folder_prefix(&target.path);
+    let files = files_of(&call.app, &target.owner).await?.into_iter();
     let paths = files.map(|file| file.path);
-    let is_meant = |path: &String| *path == place.path || path.starts_with(&folder);
-    let paths: Vec<String> = paths.filter(is_meant).collect();
+    let is_selected = |path: &String| *path == target.path || path.starts_with(&folder);
+    let paths: Vec<String> = paths.filter(is_selected).collect();
     for path in &paths {
-        protect_log(&place.owner, path)?;
+        protect_log(&target.owner, path)?;
     }
     let count = paths.len().to_string();
-    let details = [("path", place.path.as_str()), ("files", &count)];
-    let remove = forget(&call.app, &place.owner, paths);
+    let details = [("path", target.path.as_str()), ("files", &count)];
+    let remove = remove_files(&call.app, &target.owner, paths);
     call.audited("artifact.delete", &resource.name, &details, remove)
         .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// A folder.
 #[derive(Deserialize)]
-pub struct Folder {
+pub struct ListArtifacts {
     #[serde(default)]
     path: String,
 }
 
 /// GET mlflow-artifacts/artifacts?path=. Paths of the answer are those in the folder.
-pub async fn list(Ask(call, folder): Ask<Folder>) -> Result<Json<Value>, Failure> {
-    let Some(place) = Place::parse(&folder.path)? else {
-        return Ok(answer(json!({})));
+pub async fn list(Args(call, folder): Args<ListArtifacts>) -> Result<Json<Value>, MlflowError> {
+    let Some(target) = ArtifactPath::parse(&folder.path)? else {
+        return Ok(respond(json!({})));
     };
-    resource(&call, &place.owner).await?;
-    let files = files_of(&call.app, &place.owner).await?;
-    Ok(answer(json!({ "files": listed(&files, &place.path, "") })))
+    resource(&call, &target.owner).await?;
+    let files = files_of(&call.app, &target.owner).await?;
+    Ok(respond(
+        json!({ "files": list_folder(&files, &target.path, "") }),
+    ))
 }
 
 /// A folder of a run.
 #[derive(Deserialize)]
-pub struct OfRun {
+pub struct RunPath {
     #[serde(flatten)]
-    run: ById,
+    run: RunRef,
     #[serde(default)]
     path: String,
 }
 
 /// GET artifacts/list. Paths of the answer are those in the run.
-pub async fn list_of_run(Ask(call, wanted): Ask<OfRun>) -> Result<Json<Value>, Failure> {
-    let folder = wanted.path.trim_end_matches('/');
-    check_inner(folder)?;
-    let run = find(&call, wanted.run.id()?).await?;
+pub async fn list_for_run(Args(call, args): Args<RunPath>) -> Result<Json<Value>, MlflowError> {
+    let folder = args.path.trim_end_matches('/');
+    check_relative(folder)?;
+    let run = find(&call, args.run.id()?).await?;
     let files = files_of(&call.app, &Owner::Run(run.run.clone())).await?;
-    let files = listed(&files, folder, &beneath(folder));
-    Ok(answer(
+    let files = list_folder(&files, folder, &folder_prefix(folder));
+    Ok(respond(
         json!({ "root_uri": runs::artifact_uri(&run), "files": files }),
     ))
 }
 
 /// GET /get-artifact: a file of a run, for the browser.
-pub async fn of_run(Ask(call, wanted): Ask<OfRun>) -> Result<Response, Failure> {
-    check_inner(&wanted.path)?;
-    let run = find(&call, wanted.run.id()?).await?.run;
-    let place = Place {
+pub async fn download(Args(call, args): Args<RunPath>) -> Result<Response, MlflowError> {
+    check_relative(&args.path)?;
+    let run = find(&call, args.run.id()?).await?.run;
+    let target = ArtifactPath {
         owner: Owner::Run(run),
-        path: wanted.path,
+        path: args.path,
     };
-    send(&call.app, &place).await
+    send(&call.app, &target).await
 }

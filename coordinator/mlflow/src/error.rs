@@ -4,19 +4,19 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use coordinator_api::server::ApiError;
-use coordinator_services::credentials::secrets::NoRandomness;
+use coordinator_services::credentials::secrets::RandomError;
 use coordinator_tracking::{BlobError, TrackingError};
 use serde_json::json;
 
 /// An answer that is an error.
 #[derive(Debug)]
-pub struct Failure {
+pub struct MlflowError {
     status: StatusCode,
     code: &'static str,
     message: String,
 }
 
-impl Failure {
+impl MlflowError {
     fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
         Self {
             status,
@@ -31,18 +31,18 @@ impl Failure {
     }
 
     /// There is nothing of that name.
-    pub fn missing(message: impl Into<String>) -> Self {
+    pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST", message)
     }
 
     /// There is no such run, model or other thing.
-    pub fn unknown(what: &str, name: &str) -> Self {
-        let shown: String = name.chars().take(80).collect();
-        Self::missing(format!("{what} {shown:?} does not exist"))
+    pub fn unknown(kind: &str, name: &str) -> Self {
+        let excerpt: String = name.chars().take(80).collect();
+        Self::not_found(format!("{kind} {excerpt:?} does not exist"))
     }
 
     /// There is something of that name.
-    pub fn exists(message: impl Into<String>) -> Self {
+    pub fn already_exists(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "RESOURCE_ALREADY_EXISTS", message)
     }
 
@@ -56,14 +56,14 @@ impl Failure {
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for MlflowError {
     fn into_response(self) -> Response {
         let body = json!({ "error_code": self.code, "message": self.message });
         (self.status, Json(body)).into_response()
     }
 }
 
-impl From<ApiError> for Failure {
+impl From<ApiError> for MlflowError {
     fn from(error: ApiError) -> Self {
         let code = match error.status {
             StatusCode::UNAUTHORIZED => "UNAUTHENTICATED",
@@ -86,24 +86,24 @@ impl From<ApiError> for Failure {
     }
 }
 
-impl From<TrackingError> for Failure {
+impl From<TrackingError> for MlflowError {
     fn from(error: TrackingError) -> Self {
         match error {
-            TrackingError::Missing(why) => Self::missing(why),
-            TrackingError::Exists(why) => Self::exists(why),
+            TrackingError::NotFound(message) => Self::not_found(message),
+            TrackingError::Exists(message) => Self::already_exists(message),
             other => ApiError::from(other).into(),
         }
     }
 }
 
-impl From<BlobError> for Failure {
+impl From<BlobError> for MlflowError {
     fn from(error: BlobError) -> Self {
         ApiError::from(error).into()
     }
 }
 
-impl From<NoRandomness> for Failure {
-    fn from(error: NoRandomness) -> Self {
+impl From<RandomError> for MlflowError {
+    fn from(error: RandomError) -> Self {
         ApiError::from(error).into()
     }
 }

@@ -1,14 +1,14 @@
 //! Experiments: names under which a tenant gathers runs. Runs of none are those of the default experiment, `0`, of which
 //! everybody sees their own and those of the platform.
 
-use crate::entities::{Tags, answer, ms, pairs, searched};
-use crate::error::Failure;
-use crate::request::{Ask, Page, Pair, Texts, map};
+use crate::entities::{Tags, ms, pairs, parse_search, respond};
+use crate::error::MlflowError;
+use crate::request::{Args, Page, Pair, StringList, into_map};
 use axum::Json;
 use coordinator_api::server::{App, Call, Identity};
 use coordinator_api::tracking::changes::{Details, Resource};
-use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, Stage, compare};
-use coordinator_tracking::{Document, Edits, TrackingError, Which};
+use coordinator_tracking::search::{Entity, Field, FieldType, FieldValue, Grammar, Stage, compare};
+use coordinator_tracking::{Document, Edits, Selector, TrackingError};
 use futures::TryFutureExt as _;
 use platform_spec::Role;
 use serde::{Deserialize, Serialize};
@@ -16,17 +16,17 @@ use serde_json::{Value, json};
 
 const KIND: &str = "experiment";
 /// Id of the default experiment.
-pub const DEFAULT: &str = "0";
+pub const DEFAULT_ID: &str = "0";
 const DEFAULT_NAME: &str = "Default";
-const LONGEST_NAME: usize = 500;
-const MOST: usize = 50_000;
+const MAX_NAME_CHARS: usize = 500;
+const MAX_PAGE_SIZE: usize = 50_000;
 
 const GRAMMAR: Grammar = Grammar {
     attributes: &[
-        ("name", "name", Kind::Text),
-        ("experiment_id", "id", Kind::Id),
-        ("creation_time", "created", Kind::Number),
-        ("last_update_time", "changed", Kind::Number),
+        ("name", "name", FieldType::Text),
+        ("experiment_id", "id", FieldType::Id),
+        ("creation_time", "created", FieldType::Number),
+        ("last_update_time", "changed", FieldType::Number),
     ],
     has_metrics: false,
     has_params: false,
@@ -36,7 +36,7 @@ const GRAMMAR: Grammar = Grammar {
 
 /// What is stored of an experiment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Content {
+struct ExperimentData {
     name: String,
     /// The user who created it. Earlier releases recorded none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,11 +58,11 @@ pub struct Experiment {
     pub id: String,
     tenant: String,
     created_us: u64,
-    content: Content,
+    content: ExperimentData,
 }
 
 impl Experiment {
-    fn of(document: Document) -> Result<Self, TrackingError> {
+    fn from_document(document: Document) -> Result<Self, TrackingError> {
         let content = document.read()?;
         let id = match document.id.split_once('/') {
             Some((id, _)) => id.to_owned(),
@@ -76,12 +76,12 @@ impl Experiment {
         })
     }
 
-    fn default_of(tenant: &str) -> Self {
+    fn default_for(tenant: &str) -> Self {
         Self {
-            id: DEFAULT.to_owned(),
+            id: DEFAULT_ID.to_owned(),
             tenant: tenant.to_owned(),
             created_us: 0,
-            content: Content {
+            content: ExperimentData {
                 name: DEFAULT_NAME.to_owned(),
                 owner: None,
                 location: None,
@@ -94,15 +94,15 @@ impl Experiment {
 
     /// Where it keeps files.
     pub fn location(&self) -> String {
-        let own = self.content.location.clone();
-        own.unwrap_or_else(|| format!("mlflow-artifacts:/{}", self.id))
+        let custom = self.content.location.clone();
+        custom.unwrap_or_else(|| format!("mlflow-artifacts:/{}", self.id))
     }
 
     /// Refuses one that is deleted.
-    pub fn require_active(&self) -> Result<(), Failure> {
+    pub fn require_active(&self) -> Result<(), MlflowError> {
         match self.content.deleted_us {
             None => Ok(()),
-            Some(_) => Err(Failure::invalid(format!(
+            Some(_) => Err(MlflowError::invalid(format!(
                 "experiment {} is deleted; restore it first",
                 self.id
             ))),
@@ -123,13 +123,15 @@ impl Experiment {
 }
 
 impl Entity for Experiment {
-    fn cell(&self, field: &Field) -> Option<Cell<'_>> {
+    fn field_value(&self, field: &Field) -> Option<FieldValue<'_>> {
         match field {
-            Field::Attribute("name") => Some(Cell::text(&self.content.name)),
-            Field::Attribute("id") => Some(Cell::text(&self.id)),
-            Field::Attribute("created") => Some(Cell::Number(ms(self.created_us) as f64)),
-            Field::Attribute("changed") => Some(Cell::Number(ms(self.content.changed_us) as f64)),
-            Field::Tag(name) => self.content.tags.get(name).map(Cell::text),
+            Field::Attribute("name") => Some(FieldValue::text(&self.content.name)),
+            Field::Attribute("id") => Some(FieldValue::text(&self.id)),
+            Field::Attribute("created") => Some(FieldValue::Number(ms(self.created_us) as f64)),
+            Field::Attribute("changed") => {
+                Some(FieldValue::Number(ms(self.content.changed_us) as f64))
+            }
+            Field::Tag(name) => self.content.tags.get(name).map(FieldValue::text),
             _ => None,
         }
     }
@@ -138,31 +140,42 @@ impl Entity for Experiment {
 /// Name of the document. Each tenant has a default experiment of its own.
 fn document_id(id: &str, identity: &Identity) -> String {
     match id {
-        DEFAULT => format!("{DEFAULT}/{}", identity.tenant),
+        DEFAULT_ID => format!("{DEFAULT_ID}/{}", identity.tenant),
         id => id.to_owned(),
     }
 }
 
 /// What a run says of its experiment.
 pub fn stored_id(id: &str) -> &str {
-    if id == DEFAULT { "" } else { id }
+    if id == DEFAULT_ID { "" } else { id }
 }
 
 /// The experiment that a run names.
-pub fn shown_id(stored: &str) -> &str {
-    if stored.is_empty() { DEFAULT } else { stored }
+pub fn public_id(stored: &str) -> &str {
+    if stored.is_empty() {
+        DEFAULT_ID
+    } else {
+        stored
+    }
 }
 
 /// An experiment that the caller may see.
-pub async fn find(app: &App, identity: &Identity, id: &str) -> Result<Experiment, Failure> {
+pub async fn find(app: &App, identity: &Identity, id: &str) -> Result<Experiment, MlflowError> {
     let document = document_id(id, identity);
-    let found = app.tracking.documents(KIND, Which::One(&document)).await?;
-    let found = found.into_iter().next().map(Experiment::of).transpose()?;
+    let found = app
+        .tracking
+        .documents(KIND, Selector::Id(&document))
+        .await?;
+    let found = found
+        .into_iter()
+        .next()
+        .map(Experiment::from_document)
+        .transpose()?;
     let found = found.filter(|one| identity.may_see_named(&one.tenant));
     match found {
         Some(found) => Ok(found),
-        None if id == DEFAULT => Ok(Experiment::default_of(identity.tenant.as_str())),
-        None => Err(Failure::unknown("experiment", id)),
+        None if id == DEFAULT_ID => Ok(Experiment::default_for(identity.tenant.as_str())),
+        None => Err(MlflowError::unknown("experiment", id)),
     }
 }
 
@@ -171,22 +184,25 @@ pub fn scope(call: &Call, experiment: &str) -> String {
     format!("{experiment}/{}", call.identity.tenant)
 }
 
-async fn all(app: &App, identity: &Identity) -> Result<Vec<Experiment>, Failure> {
+async fn list_all(app: &App, identity: &Identity) -> Result<Vec<Experiment>, MlflowError> {
     let tenant = identity.tenant.as_str();
-    let found = app.tracking.documents(KIND, Which::Of(tenant)).await?;
+    let found = app
+        .tracking
+        .documents(KIND, Selector::Scope(tenant))
+        .await?;
     let mut found: Vec<Experiment> = found
         .into_iter()
-        .map(Experiment::of)
+        .map(Experiment::from_document)
         .collect::<Result<_, _>>()?;
-    if !found.iter().any(|one| one.id == DEFAULT) {
-        found.insert(0, Experiment::default_of(tenant));
+    if !found.iter().any(|one| one.id == DEFAULT_ID) {
+        found.insert(0, Experiment::default_for(tenant));
     }
     Ok(found)
 }
 
 /// An experiment to create.
 #[derive(Deserialize)]
-pub struct New {
+pub struct NewExperiment {
     name: String,
     artifact_location: Option<String>,
     #[serde(default)]
@@ -194,58 +210,58 @@ pub struct New {
 }
 
 /// POST experiments/create.
-pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
+pub async fn create(Args(call, args): Args<NewExperiment>) -> Result<Json<Value>, MlflowError> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
-    check_name(&new.name)?;
-    let location = new
+    check_name(&args.name)?;
+    let location = args
         .artifact_location
         .filter(|location| !location.is_empty());
     if location
         .as_deref()
         .is_some_and(|location| location.starts_with("mlflow-artifacts:"))
     {
-        return Err(Failure::invalid(
+        return Err(MlflowError::invalid(
             "artifact_location names a folder of the platform, which it chooses itself; leave it out",
         ));
     }
-    let content = Content {
-        name: new.name.clone(),
+    let content = ExperimentData {
+        name: args.name.clone(),
         owner: Some(identity.user.to_string()),
         location,
-        tags: map(new.tags),
+        tags: into_map(args.tags),
         changed_us: coordinator_driver::now_us(),
         deleted_us: None,
     };
     let tenant = identity.tenant.to_string();
     let scope = tenant.clone();
     let create = move |found: Vec<Document>, count: u64| {
-        refuse_taken(&found, &content.name)?;
+        check_name_unused(&found, &content.name)?;
         let id = (count + 1).to_string();
         Ok((Edits::default().put(&id, &scope, &content)?, id))
     };
     let id = app
         .tracking
-        .change_documents(KIND, Which::Of(&tenant), create)
+        .update_documents(KIND, Selector::Scope(&tenant), create)
         .await?;
-    call.audit("experiment.create", &subject(&id), &[("name", &new.name)])
+    call.audit("experiment.create", &subject(&id), &[("name", &args.name)])
         .await?;
-    Ok(answer(json!({ "experiment_id": id })))
+    Ok(respond(json!({ "experiment_id": id })))
 }
 
-fn check_name(name: &str) -> Result<(), Failure> {
-    if name.trim().is_empty() || name.chars().count() > LONGEST_NAME {
-        return Err(Failure::invalid(format!(
-            "the name of an experiment has 1 to {LONGEST_NAME} characters"
+fn check_name(name: &str) -> Result<(), MlflowError> {
+    if name.trim().is_empty() || name.chars().count() > MAX_NAME_CHARS {
+        return Err(MlflowError::invalid(format!(
+            "the name of an experiment has 1 to {MAX_NAME_CHARS} characters"
         )));
     }
     Ok(())
 }
 
-fn refuse_taken(found: &[Document], name: &str) -> Result<(), TrackingError> {
-    let is_taken = found.iter().find(|one| one.body["name"] == name);
-    if name == DEFAULT_NAME || is_taken.is_some() {
-        let is_deleted = is_taken.is_some_and(|one| one.body.get("deleted_us").is_some());
+fn check_name_unused(found: &[Document], name: &str) -> Result<(), TrackingError> {
+    let existing = found.iter().find(|one| one.body["name"] == name);
+    if name == DEFAULT_NAME || existing.is_some() {
+        let is_deleted = existing.is_some_and(|one| one.body.get("deleted_us").is_some());
         let hint = if is_deleted {
             "; it is deleted, and can be restored"
         } else {
@@ -260,14 +276,14 @@ fn refuse_taken(found: &[Document], name: &str) -> Result<(), TrackingError> {
 
 /// An experiment by its id.
 #[derive(Deserialize)]
-pub struct ById {
+pub struct ExperimentId {
     experiment_id: String,
 }
 
 /// GET experiments/get.
-pub async fn show(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
-    let found = find(&call.app, &call.identity, &wanted.experiment_id).await?;
-    Ok(answer(json!({ "experiment": found.json() })))
+pub async fn show(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, MlflowError> {
+    let found = find(&call.app, &call.identity, &args.experiment_id).await?;
+    Ok(respond(json!({ "experiment": found.json() })))
 }
 
 /// An experiment by its name.
@@ -277,12 +293,12 @@ pub struct ByName {
 }
 
 /// GET experiments/get-by-name.
-pub async fn by_name(Ask(call, wanted): Ask<ByName>) -> Result<Json<Value>, Failure> {
-    let name = wanted.experiment_name;
-    let mut all = all(&call.app, &call.identity).await?.into_iter();
+pub async fn by_name(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowError> {
+    let name = args.experiment_name;
+    let mut all = list_all(&call.app, &call.identity).await?.into_iter();
     let found = all.find(|one| one.content.name == name);
-    let unknown = || Failure::missing(format!("no experiment is named {name:?}"));
-    Ok(answer(
+    let unknown = || MlflowError::not_found(format!("no experiment is named {name:?}"));
+    Ok(respond(
         json!({ "experiment": found.ok_or_else(unknown)?.json() }),
     ))
 }
@@ -292,16 +308,16 @@ pub async fn by_name(Ask(call, wanted): Ask<ByName>) -> Result<Json<Value>, Fail
 pub struct Search {
     filter: Option<String>,
     #[serde(default)]
-    order_by: Texts,
+    order_by: StringList,
     #[serde(default)]
-    view_type: View,
+    view_type: ViewType,
     #[serde(flatten)]
     page: Page,
 }
 
 /// Whether deleted things are searched.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
-pub enum View {
+pub enum ViewType {
     /// Only others.
     #[default]
     #[serde(rename = "ACTIVE_ONLY")]
@@ -314,40 +330,40 @@ pub enum View {
     All,
 }
 
-impl From<View> for Stage {
-    fn from(view: View) -> Self {
+impl From<ViewType> for Stage {
+    fn from(view: ViewType) -> Self {
         match view {
-            View::Active => Self::Active,
-            View::Deleted => Self::Deleted,
-            View::All => Self::All,
+            ViewType::Active => Self::Active,
+            ViewType::Deleted => Self::Deleted,
+            ViewType::All => Self::All,
         }
     }
 }
 
 /// GET and POST experiments/search.
-pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failure> {
+pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     if search.page.max_results.is_none() {
-        return Err(Failure::invalid(format!(
-            "max_results is missing; allowed are 1 to {MOST}"
+        return Err(MlflowError::invalid(format!(
+            "max_results is missing; allowed are 1 to {MAX_PAGE_SIZE}"
         )));
     }
-    let (filter, order) = searched(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
-    let mut found = all(&call.app, &call.identity).await?;
+    let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
+    let mut found = list_all(&call.app, &call.identity).await?;
     found.retain(|one| {
         let is_deleted = one.content.deleted_us.is_some();
-        let is_wanted = match search.view_type {
-            View::Active => !is_deleted,
-            View::Deleted => is_deleted,
-            View::All => true,
+        let in_view = match search.view_type {
+            ViewType::Active => !is_deleted,
+            ViewType::Deleted => is_deleted,
+            ViewType::All => true,
         };
-        is_wanted && filter.holds(one)
+        in_view && filter.matches(one)
     });
     // The last to change first, where no order is asked for.
     found.sort_by_key(|one| std::cmp::Reverse((one.content.changed_us, one.created_us)));
     found.sort_by(|one, other| compare(&order, one, other));
-    let (page, next) = search.page.cut(found, MOST, MOST)?;
+    let (page, next) = search.page.paginate(found, MAX_PAGE_SIZE, MAX_PAGE_SIZE)?;
     let page: Vec<Value> = page.iter().map(Experiment::json).collect();
-    Ok(answer(
+    Ok(respond(
         json!({ "experiments": page, "next_page_token": next }),
     ))
 }
@@ -358,59 +374,65 @@ pub fn subject(id: &str) -> String {
 }
 
 /// An experiment that the caller may rename, delete or restore.
-async fn find_own(call: &Call, id: &str) -> Result<Experiment, Failure> {
-    let known = find(&call.app, &call.identity, id).await?;
-    let resource = match &known.content.owner {
-        Some(owner) => Resource::new("", owner, &known.tenant),
-        None => match call.app.tracking.first_runs_of(id, true).await?.first() {
+async fn find_owned(call: &Call, id: &str) -> Result<Experiment, MlflowError> {
+    let current = find(&call.app, &call.identity, id).await?;
+    let resource = match &current.content.owner {
+        Some(owner) => Resource::new("", owner, &current.tenant),
+        None => match call
+            .app
+            .tracking
+            .first_run_per_user(id, true)
+            .await?
+            .first()
+        {
             Some(first) => call.run_resource(first),
-            None => Resource::new("", "", &known.tenant),
+            None => Resource::new("", "", &current.tenant),
         },
     };
     call.require_owner(&Resource {
-        name: format!("experiment {:?}", known.content.name),
-        tenant: known.tenant.clone(),
+        name: format!("experiment {:?}", current.content.name),
+        tenant: current.tenant.clone(),
         ..resource
     })?;
-    Ok(known)
+    Ok(current)
 }
 
 /// Changes an experiment, and audits that.
 async fn change(
     call: &Call,
-    known: Experiment,
+    current: Experiment,
     (action, details): (&str, Details<'_>),
-    change: impl FnOnce(&mut Content, &[Document]) -> Result<(), TrackingError> + Send + 'static,
-) -> Result<(), Failure> {
+    change: impl FnOnce(&mut ExperimentData, &[Document]) -> Result<(), TrackingError> + Send + 'static,
+) -> Result<(), MlflowError> {
     let Call { app, identity } = call;
     identity.require(Role::Member)?;
-    let (document, tenant) = (document_id(&known.id, identity), known.tenant.clone());
-    let (subject, name) = (subject(&known.id), known.content.name.clone());
+    let (document, tenant) = (document_id(&current.id, identity), current.tenant.clone());
+    let (subject, name) = (subject(&current.id), current.content.name.clone());
     let details = [&[("name", name.as_str())], details].concat();
     let store = move |found: Vec<Document>, _| {
         let stored = found.iter().find(|one| one.id == document);
         let mut content = match stored {
             Some(stored) => stored.read()?,
-            None => known.content,
+            None => current.content,
         };
         change(&mut content, &found)?;
         content.changed_us = coordinator_driver::now_us();
         Ok((
-            Edits::default().put(&document, &known.tenant, &content)?,
+            Edits::default().put(&document, &current.tenant, &content)?,
             (),
         ))
     };
     let stored = app
         .tracking
-        .change_documents(KIND, Which::Of(&tenant), store);
+        .update_documents(KIND, Selector::Scope(&tenant), store);
     call.audited(action, &subject, &details, stored.err_into())
         .await
 }
 
-fn refuse_default(id: &str, what: &str) -> Result<(), Failure> {
-    if id == DEFAULT {
-        return Err(Failure::invalid(format!(
-            "the default experiment cannot be {what}"
+fn reject_default(id: &str, action: &str) -> Result<(), MlflowError> {
+    if id == DEFAULT_ID {
+        return Err(MlflowError::invalid(format!(
+            "the default experiment cannot be {action}"
         )));
     }
     Ok(())
@@ -424,45 +446,45 @@ pub struct Rename {
 }
 
 /// POST experiments/update.
-pub async fn rename(Ask(call, new): Ask<Rename>) -> Result<Json<Value>, Failure> {
-    refuse_default(&new.experiment_id, "renamed")?;
-    check_name(&new.new_name)?;
-    let known = find_own(&call, &new.experiment_id).await?;
-    let name = new.new_name.clone();
+pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, MlflowError> {
+    reject_default(&args.experiment_id, "renamed")?;
+    check_name(&args.new_name)?;
+    let current = find_owned(&call, &args.experiment_id).await?;
+    let name = args.new_name.clone();
     change(
         &call,
-        known,
-        ("experiment.rename", &[("to", &new.new_name)]),
+        current,
+        ("experiment.rename", &[("to", &args.new_name)]),
         move |content, all| {
             if content.name != name {
-                refuse_taken(all, &name)?;
+                check_name_unused(all, &name)?;
             }
             content.name = name;
             Ok(())
         },
     )
     .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// POST experiments/delete. Its runs go with it, and can be restored with it.
-pub async fn delete(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
-    let id = wanted.experiment_id;
-    refuse_default(&id, "deleted")?;
-    let known = find_own(&call, &id).await?;
-    for run in call.app.tracking.first_runs_of(&id, false).await? {
+pub async fn delete(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, MlflowError> {
+    let id = args.experiment_id;
+    reject_default(&id, "deleted")?;
+    let current = find_owned(&call, &id).await?;
+    for run in call.app.tracking.first_run_per_user(&id, false).await? {
         call.require_owner(&Resource {
-            name: format!("a run of experiment {:?}", known.content.name),
+            name: format!("a run of experiment {:?}", current.content.name),
             ..call.run_resource(&run)
         })?;
     }
-    let at_us = known
+    let at_us = current
         .content
         .deleted_us
         .unwrap_or_else(coordinator_driver::now_us);
     change(
         &call,
-        known,
+        current,
         ("experiment.delete", &[]),
         move |content, _| {
             content.deleted_us.get_or_insert(at_us);
@@ -470,17 +492,20 @@ pub async fn delete(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure
         },
     )
     .await?;
-    call.app.tracking.delete_runs_of(&id, at_us, true).await?;
-    Ok(answer(json!({})))
+    call.app
+        .tracking
+        .set_experiment_runs_deleted(&id, at_us, true)
+        .await?;
+    Ok(respond(json!({})))
 }
 
 /// POST experiments/restore.
-pub async fn restore(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
-    let id = wanted.experiment_id;
-    let known = find_own(&call, &id).await?;
+pub async fn restore(Args(call, args): Args<ExperimentId>) -> Result<Json<Value>, MlflowError> {
+    let id = args.experiment_id;
+    let current = find_owned(&call, &id).await?;
     change(
         &call,
-        known.clone(),
+        current.clone(),
         ("experiment.restore", &[]),
         |content, _| {
             content.deleted_us = None;
@@ -488,13 +513,13 @@ pub async fn restore(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failur
         },
     )
     .await?;
-    if let Some(deleted_us) = known.content.deleted_us {
+    if let Some(deleted_us) = current.content.deleted_us {
         call.app
             .tracking
-            .delete_runs_of(&id, deleted_us, false)
+            .set_experiment_runs_deleted(&id, deleted_us, false)
             .await?;
     }
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// A tag to set.
@@ -506,35 +531,35 @@ pub struct SetTag {
 }
 
 /// POST experiments/set-experiment-tag. Any member may: a team's shared script sets the tags on every run.
-pub async fn set_tag(Ask(call, new): Ask<SetTag>) -> Result<Json<Value>, Failure> {
-    let known = find(&call.app, &call.identity, &new.experiment_id).await?;
-    let Pair { key, value } = new.tag.clone();
+pub async fn set_tag(Args(call, args): Args<SetTag>) -> Result<Json<Value>, MlflowError> {
+    let current = find(&call.app, &call.identity, &args.experiment_id).await?;
+    let Pair { key, value } = args.tag.clone();
     change(
         &call,
-        known,
-        ("experiment.tag", &[("key", &new.tag.key)]),
+        current,
+        ("experiment.tag", &[("key", &args.tag.key)]),
         |content, _| {
             content.tags.insert(key, value);
             Ok(())
         },
     )
     .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// POST experiments/delete-experiment-tag.
-pub async fn delete_tag(Ask(call, old): Ask<SetTag>) -> Result<Json<Value>, Failure> {
-    let known = find(&call.app, &call.identity, &old.experiment_id).await?;
-    let key = old.tag.key.clone();
+pub async fn delete_tag(Args(call, args): Args<SetTag>) -> Result<Json<Value>, MlflowError> {
+    let current = find(&call.app, &call.identity, &args.experiment_id).await?;
+    let key = args.tag.key.clone();
     change(
         &call,
-        known,
-        ("experiment.untag", &[("key", &old.tag.key)]),
+        current,
+        ("experiment.untag", &[("key", &args.tag.key)]),
         move |content, _| {
-            let missing = || TrackingError::Missing(format!("the experiment has no tag {key:?}"));
+            let missing = || TrackingError::NotFound(format!("the experiment has no tag {key:?}"));
             content.tags.remove(&key).map(drop).ok_or_else(missing)
         },
     )
     .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }

@@ -1,9 +1,9 @@
 //! The stored file lists of runs, logged models and traces.
 
-use crate::error::Failure;
-use crate::locations::{Owner, Place, entries};
+use crate::error::MlflowError;
+use crate::locations::{ArtifactPath, Owner, entries};
 use coordinator_api::server::App;
-use coordinator_tracking::{Edits, Which};
+use coordinator_tracking::{Edits, Selector};
 use platform_spec::tracking::Artifact;
 use serde_json::{Value, json};
 
@@ -11,12 +11,15 @@ use serde_json::{Value, json};
 const KIND: &str = "file";
 
 /// The content address of the file at a place.
-pub(crate) async fn address_at(app: &App, place: &Place) -> Result<Option<String>, Failure> {
-    match &place.owner {
-        Owner::Run(run) => Ok(app.tracking.artifact(run, &place.path).await?),
+pub(crate) async fn file_sha256(
+    app: &App,
+    target: &ArtifactPath,
+) -> Result<Option<String>, MlflowError> {
+    match &target.owner {
+        Owner::Run(run) => Ok(app.tracking.artifact(run, &target.path).await?),
         Owner::Model(id) | Owner::Trace(id) => {
-            let id = format!("{id}/{}", place.path);
-            let found = app.tracking.documents(KIND, Which::One(&id)).await?.pop();
+            let id = format!("{id}/{}", target.path);
+            let found = app.tracking.documents(KIND, Selector::Id(&id)).await?.pop();
             let file = found.map(|file| file.read::<Artifact>()).transpose()?;
             Ok(file.map(|file| file.sha256))
         }
@@ -24,11 +27,11 @@ pub(crate) async fn address_at(app: &App, place: &Place) -> Result<Option<String
 }
 
 /// All files of something, by path.
-pub async fn files_of(app: &App, owner: &Owner) -> Result<Vec<Artifact>, Failure> {
+pub async fn files_of(app: &App, owner: &Owner) -> Result<Vec<Artifact>, MlflowError> {
     match owner {
         Owner::Run(run) => Ok(app.tracking.artifacts(run).await?),
         Owner::Model(id) | Owner::Trace(id) => {
-            let found = app.tracking.documents(KIND, Which::Of(id)).await?;
+            let found = app.tracking.documents(KIND, Selector::Scope(id)).await?;
             let mut files: Vec<Artifact> = found
                 .iter()
                 .map(|file| file.read())
@@ -39,22 +42,30 @@ pub async fn files_of(app: &App, owner: &Owner) -> Result<Vec<Artifact>, Failure
     }
 }
 
-pub(crate) async fn keep(app: &App, place: &Place, file: Artifact) -> Result<(), Failure> {
-    match &place.owner {
-        Owner::Run(run) => app.tracking.keep_artifact(run, file).await?,
+pub(crate) async fn save_file(
+    app: &App,
+    target: &ArtifactPath,
+    file: Artifact,
+) -> Result<(), MlflowError> {
+    match &target.owner {
+        Owner::Run(run) => app.tracking.put_artifact(run, file).await?,
         Owner::Model(id) | Owner::Trace(id) => {
             let (id, scope) = (format!("{id}/{}", file.path), id.clone());
             let name = id.clone();
             let put = move |_, _| Ok((Edits::default().put(id, scope, &file)?, ()));
             app.tracking
-                .change_documents(KIND, Which::One(&name), put)
+                .update_documents(KIND, Selector::Id(&name), put)
                 .await?;
         }
     }
     Ok(())
 }
 
-pub(crate) async fn forget(app: &App, owner: &Owner, paths: Vec<String>) -> Result<(), Failure> {
+pub(crate) async fn remove_files(
+    app: &App,
+    owner: &Owner,
+    paths: Vec<String>,
+) -> Result<(), MlflowError> {
     match owner {
         Owner::Run(run) => app.tracking.remove_artifacts(run, paths).await?,
         Owner::Model(id) | Owner::Trace(id) => {
@@ -67,7 +78,7 @@ pub(crate) async fn forget(app: &App, owner: &Owner, paths: Vec<String>) -> Resu
                 Ok((edits, ()))
             };
             app.tracking
-                .change_documents(KIND, Which::Of(id), remove)
+                .update_documents(KIND, Selector::Scope(id), remove)
                 .await?;
         }
     }
@@ -75,9 +86,9 @@ pub(crate) async fn forget(app: &App, owner: &Owner, paths: Vec<String>) -> Resu
 }
 
 /// Forgets all files of a logged model or a trace that is gone.
-pub async fn forget_all(app: &App, owner: &Owner) -> Result<(), Failure> {
+pub async fn remove_all_files(app: &App, owner: &Owner) -> Result<(), MlflowError> {
     let files = files_of(app, owner).await?;
-    forget(
+    remove_files(
         app,
         owner,
         files.into_iter().map(|file| file.path).collect(),
@@ -86,14 +97,14 @@ pub async fn forget_all(app: &App, owner: &Owner) -> Result<(), Failure> {
 }
 
 /// Files and folders in a folder, with `before` before their paths.
-pub fn listed(files: &[Artifact], folder: &str, before: &str) -> Vec<Value> {
+pub fn list_folder(files: &[Artifact], folder: &str, prefix: &str) -> Vec<Value> {
     let files = files
         .iter()
         .map(|file| (file.path.as_str(), file.size_bytes));
     let found = entries(files, folder).into_iter();
     found
         .map(|(path, size_bytes)| {
-            let path = format!("{before}{path}");
+            let path = format!("{prefix}{path}");
             match size_bytes {
                 Some(size_bytes) => {
                     json!({ "path": path, "is_dir": false, "file_size": size_bytes })

@@ -1,10 +1,10 @@
 //! Data sets that a run has used, and models that it has used and made.
 
-use crate::entities::{answer, without_nothing};
-use crate::error::Failure;
+use crate::entities::{omit_empty, respond};
+use crate::error::MlflowError;
 use axum::Json;
 use coordinator_api::server::{App, Call};
-use coordinator_tracking::{Document, Edits, Which};
+use coordinator_tracking::{Document, Edits, Selector};
 use serde_json::{Map, Value, json};
 use std::collections::{HashMap, HashSet};
 
@@ -12,30 +12,33 @@ use std::collections::{HashMap, HashSet};
 const KIND: &str = "inputs";
 pub(crate) const DATASETS: &str = "datasets";
 pub(crate) const MODELS: &str = "models";
-pub(crate) const MADE: &str = "made";
+pub(crate) const OUTPUTS: &str = "made";
 
 /// What was noted of runs, by their id.
-pub async fn of_runs(app: &App, runs: &[&str]) -> Result<HashMap<String, Value>, Failure> {
-    let found = app.tracking.documents(KIND, Which::Each(runs)).await?;
+pub async fn load_for_runs(
+    app: &App,
+    runs: &[&str],
+) -> Result<HashMap<String, Value>, MlflowError> {
+    let found = app.tracking.documents(KIND, Selector::Ids(runs)).await?;
     Ok(found.into_iter().map(|one| (one.id, one.body)).collect())
 }
 
 /// Data sets and models that a run has used.
-pub fn inputs(noted: &Value) -> Value {
-    without_nothing(json!({ "dataset_inputs": noted[DATASETS], "model_inputs": noted[MODELS] }))
+pub fn inputs(lists: &Value) -> Value {
+    omit_empty(json!({ "dataset_inputs": lists[DATASETS], "model_inputs": lists[MODELS] }))
 }
 
 /// Models that it has made.
-pub fn outputs(noted: &Value) -> Value {
-    without_nothing(json!({ "model_outputs": noted[MADE] }))
+pub fn outputs(lists: &Value) -> Value {
+    omit_empty(json!({ "model_outputs": lists[OUTPUTS] }))
 }
 
 /// Adds to lists what is not in them yet, by what makes it the same thing.
-pub(crate) async fn note(
+pub(crate) async fn record_lineage(
     call: &Call,
     run: String,
     new: Vec<(&'static str, Vec<Value>)>,
-) -> Result<Json<Value>, Failure> {
+) -> Result<Json<Value>, MlflowError> {
     let id = run.clone();
     let add = move |found: Vec<Document>, _| {
         let stored = found.into_iter().next().map(|one| one.body);
@@ -46,19 +49,19 @@ pub(crate) async fn note(
         for (name, new) in new {
             let list = lists.entry(name).or_insert_with(|| json!([]));
             let Value::Array(list) = list else { continue };
-            let mut known: HashSet<String> = list.iter().map(identity).collect();
-            list.extend(new.into_iter().filter(|one| known.insert(identity(one))));
+            let mut seen: HashSet<String> = list.iter().map(dedup_key).collect();
+            list.extend(new.into_iter().filter(|one| seen.insert(dedup_key(one))));
         }
         Ok((Edits::default().put(&id, "", &lists)?, ()))
     };
     call.app
         .tracking
-        .change_documents(KIND, Which::One(&run), add)
+        .update_documents(KIND, Selector::Id(&run), add)
         .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
-fn identity(input: &Value) -> String {
+fn dedup_key(input: &Value) -> String {
     let dataset = &input["dataset"];
     json!([dataset["name"], dataset["digest"], input["model_id"]]).to_string()
 }

@@ -31,7 +31,7 @@ use axum::routing::{MethodFilter, MethodRouter};
 use coordinator_api::ExtraRoutes;
 use coordinator_api::server::boxed_handler::{get, on};
 use coordinator_api::server::{ApiError, App};
-use error::Failure;
+use error::MlflowError;
 use runs::VERSION;
 
 /// Every route of the MLflow API.
@@ -44,7 +44,7 @@ pub fn routes() -> ExtraRoutes {
             "/ajax-api/{api}/mlflow-artifacts",
             service(artifact_routes()),
         )
-        .route("/get-artifact", get(artifacts::of_run));
+        .route("/get-artifact", get(artifacts::download));
     // Clients identify the server by these.
     let public = Router::new()
         .route("/version", get(async || VERSION))
@@ -61,14 +61,14 @@ fn service(routes: Vec<Route>) -> Router<App> {
         .fold(Router::new(), |router, (_, path, handler)| {
             router.route(path, handler)
         })
-        .fallback(async || Failure::no_endpoint())
-        .layer(middleware::from_fn(to_the_end))
+        .fallback(async || MlflowError::no_endpoint())
+        .layer(middleware::from_fn(run_to_completion))
 }
 
 /// Some changes take several steps. A client that leaves must not cut them off between two.
-async fn to_the_end(request: Request, next: Next) -> Response {
-    let answered = tokio::spawn(next.run(request)).await;
-    answered.unwrap_or_else(|error| ApiError::internal(error.to_string()).into_response())
+async fn run_to_completion(request: Request, next: Next) -> Response {
+    let response = tokio::spawn(next.run(request)).await;
+    response.unwrap_or_else(|error| ApiError::internal(error.to_string()).into_response())
 }
 
 /// Method, path and handler. Routes are listed so that tests can check that they cover all of them.
@@ -119,7 +119,7 @@ pub fn tracking_routes() -> Vec<Route> {
         POST "/runs/log-inputs" => logging::log_inputs,
         POST "/runs/outputs" => logging::log_outputs,
         GET "/metrics/get-history" => runs::history,
-        GET "/artifacts/list" => artifacts::list_of_run,
+        GET "/artifacts/list" => artifacts::list_for_run,
         POST "/logged-models" => logged_models::create,
         POST "/logged-models/search" => logged_models::search,
         GET "/logged-models/{model_id}" => logged_models::show,
@@ -153,7 +153,7 @@ pub fn tracking_routes() -> Vec<Route> {
         DELETE "/model-versions/delete-tag" => model_versions::delete_tag,
         POST "/traces" => traces::start,
         POST "/traces/search" => traces::search,
-        POST "/traces/batchGetInfos" => traces::several,
+        POST "/traces/batchGetInfos" => traces::batch_get,
         POST "/traces/delete-traces" => traces::delete,
         GET "/traces/{trace_id}" => traces::show,
         PATCH "/traces/{trace_id}/tags" => traces::set_tag,

@@ -1,7 +1,7 @@
 //! Where files of runs, logged models and traces are: `EXPERIMENT/RUN/artifacts/PATH`, `EXPERIMENT/models/ID/artifacts/PATH`
 //! and `EXPERIMENT/traces/ID/artifacts/PATH`. Clients ask for nothing but what an answer has named.
 
-use crate::error::Failure;
+use crate::error::MlflowError;
 use coordinator_tracking::is_tracked_run;
 use platform_spec::check_path;
 
@@ -18,7 +18,7 @@ pub enum Owner {
 
 /// A file or a folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct ArtifactPath {
     /// Whose it is.
     pub owner: Owner,
     /// Path within, empty for everything.
@@ -26,18 +26,18 @@ pub struct Place {
 }
 
 /// Refuses a path that leads out of where it belongs.
-pub fn check_inner(path: &str) -> Result<(), Failure> {
+pub fn check_relative(path: &str) -> Result<(), MlflowError> {
     match path {
         "" => Ok(()),
-        path => check_path(path).map_err(Failure::invalid),
+        path => check_path(path).map_err(MlflowError::invalid),
     }
 }
 
-impl Place {
+impl ArtifactPath {
     /// Reads a path below `mlflow-artifacts:/`. `None`: nothing can be there.
-    pub fn parse(path: &str) -> Result<Option<Self>, Failure> {
+    pub fn parse(path: &str) -> Result<Option<Self>, MlflowError> {
         let path = path.strip_suffix('/').unwrap_or(path);
-        check_inner(path)?;
+        check_relative(path)?;
         let parts: Vec<&str> = path.splitn(5, '/').collect();
         let (owner, path) = match parts.as_slice() {
             [_, "models", id, "artifacts", path @ ..] => (Owner::Model((*id).to_owned()), path),
@@ -53,7 +53,7 @@ impl Place {
 }
 
 /// What the paths of all that is in a folder begin with.
-pub fn beneath(folder: &str) -> String {
+pub fn folder_prefix(folder: &str) -> String {
     match folder {
         "" => String::new(),
         folder => format!("{folder}/"),
@@ -65,7 +65,7 @@ pub fn entries<'a>(
     files: impl Iterator<Item = (&'a str, u64)>,
     folder: &str,
 ) -> Vec<(&'a str, Option<u64>)> {
-    let mut found: Vec<(&str, Option<u64>)> = Vec::new();
+    let mut children: Vec<(&str, Option<u64>)> = Vec::new();
     for (path, size_bytes) in files {
         let inner = match folder {
             "" => Some(path),
@@ -80,11 +80,11 @@ pub fn entries<'a>(
             None => (inner, Some(size_bytes)),
             Some((folder, _)) => (folder, None),
         };
-        if !found.contains(&entry) {
-            found.push(entry);
+        if !children.contains(&entry) {
+            children.push(entry);
         }
     }
-    found
+    children
 }
 
 #[cfg(test)]
@@ -92,33 +92,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_name_what_they_belong_to() {
-        let place = |text| Place::parse(text).unwrap();
-        let of_run = |path: &str| Place {
+    fn parses_owner_from_artifact_path() {
+        let parse = |text| ArtifactPath::parse(text).unwrap();
+        let run_path = |path: &str| ArtifactPath {
             owner: Owner::Run("run-17".to_owned()),
             path: path.to_owned(),
         };
         assert_eq!(
-            place("0/run-17/artifacts/a/b/c.txt"),
-            Some(of_run("a/b/c.txt"))
+            parse("0/run-17/artifacts/a/b/c.txt"),
+            Some(run_path("a/b/c.txt"))
         );
-        assert_eq!(place("0/run-17/artifacts"), Some(of_run("")));
-        let of_model = Place {
+        assert_eq!(parse("0/run-17/artifacts"), Some(run_path("")));
+        let model_path = ArtifactPath {
             owner: Owner::Model("m-1".to_owned()),
             path: "data/model.pkl".to_owned(),
         };
         assert_eq!(
-            place("3/models/m-1/artifacts/data/model.pkl"),
-            Some(of_model)
+            parse("3/models/m-1/artifacts/data/model.pkl"),
+            Some(model_path)
         );
-        assert_eq!(place("else/where"), None);
+        assert_eq!(parse("else/where"), None);
         for bad in ["../x", "/x", "0/run-17/artifacts/../../x", ""] {
-            assert!(Place::parse(bad).is_err() || bad.is_empty(), "{bad}");
+            assert!(ArtifactPath::parse(bad).is_err() || bad.is_empty(), "{bad}");
         }
     }
 
     #[test]
-    fn a_folder_lists_what_is_directly_in_it() {
+    fn lists_only_direct_children_of_folder() {
         let files = [("a.txt", 1), ("d/e/f", 2), ("d/g", 3), ("dd", 4)];
         assert_eq!(
             entries(files.into_iter(), ""),

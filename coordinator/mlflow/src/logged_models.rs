@@ -1,18 +1,18 @@
 //! Logged models: models that a run has saved, registered or not, with metrics of their own.
 
-use crate::entities::{Tags, answer, ms, number, pairs, searched, without_nothing};
-use crate::error::Failure;
+use crate::entities::{Tags, ms, number, omit_empty, pairs, parse_search, respond};
+use crate::error::MlflowError;
 use crate::experiments;
-use crate::files::{files_of, forget_all, listed};
-use crate::locations::{Owner, beneath, check_inner};
+use crate::files::{files_of, list_folder, remove_all_files};
+use crate::locations::{Owner, check_relative, folder_prefix};
 use crate::metric::Metric;
-use crate::request::{Ask, Page, Pair, Texts, map};
+use crate::request::{Args, Page, Pair, StringList, into_map};
 use axum::Json;
 use coordinator_api::server::Call;
 use coordinator_api::tracking::changes::Resource;
 use coordinator_services::credentials::secrets::random_hex;
-use coordinator_tracking::search::{Cell, Entity, Field, Grammar, Kind, Order, compare};
-use coordinator_tracking::{Document, Edits, TrackingError, Which};
+use coordinator_tracking::search::{Entity, Field, FieldType, FieldValue, Grammar, Order, compare};
+use coordinator_tracking::{Document, Edits, Selector, TrackingError};
 use futures::TryFutureExt as _;
 use platform_spec::Role;
 use serde::{Deserialize, Serialize};
@@ -24,19 +24,19 @@ const KIND: &str = "logged-model";
 pub const ID_PREFIX: &str = "m-";
 /// The tag that MLflow's client sets when it registers a logged model, which may be a colleague's.
 const VERSIONS_TAG: &str = "mlflow.modelVersions";
-const PAGE: usize = 100;
-const LARGEST_PAGE: usize = 1_000;
+const PAGE_SIZE: usize = 100;
+const MAX_PAGE_SIZE: usize = 1_000;
 
 const GRAMMAR: Grammar = Grammar {
     attributes: &[
-        ("model_id", "id", Kind::Id),
-        ("name", "name", Kind::Id),
-        ("model_type", "type", Kind::Text),
-        ("status", "status", Kind::Text),
-        ("source_run_id", "run", Kind::Id),
-        ("creation_time", "created", Kind::Number),
-        ("creation_timestamp", "created", Kind::Number),
-        ("last_updated_timestamp", "changed", Kind::Number),
+        ("model_id", "id", FieldType::Id),
+        ("name", "name", FieldType::Id),
+        ("model_type", "type", FieldType::Text),
+        ("status", "status", FieldType::Text),
+        ("source_run_id", "run", FieldType::Id),
+        ("creation_time", "created", FieldType::Number),
+        ("creation_timestamp", "created", FieldType::Number),
+        ("last_updated_timestamp", "changed", FieldType::Number),
     ],
     has_metrics: true,
     has_params: true,
@@ -46,7 +46,7 @@ const GRAMMAR: Grammar = Grammar {
 
 /// A metric of a model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Measured {
+struct ModelMetric {
     key: String,
     /// As bits: JSON has no digits for some numbers.
     bits: u64,
@@ -57,10 +57,10 @@ struct Measured {
     dataset: Option<(String, String)>,
 }
 
-impl Measured {
+impl ModelMetric {
     fn json(&self, model: &str) -> Value {
         let (name, digest) = self.dataset.clone().unzip();
-        without_nothing(json!({
+        omit_empty(json!({
             "key": self.key,
             "value": number(f64::from_bits(self.bits)),
             "timestamp": self.at_ms,
@@ -74,7 +74,7 @@ impl Measured {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Content {
+struct LoggedModelData {
     tenant: String,
     user: String,
     experiment: String,
@@ -90,7 +90,7 @@ struct Content {
     #[serde(default)]
     params: Tags,
     #[serde(default)]
-    metrics: Vec<Measured>,
+    metrics: Vec<ModelMetric>,
     changed_us: u64,
 }
 
@@ -99,11 +99,11 @@ struct Content {
 pub struct LoggedModel {
     id: String,
     created_us: u64,
-    content: Content,
+    content: LoggedModelData,
 }
 
 impl LoggedModel {
-    fn of(document: Document) -> Result<Self, TrackingError> {
+    fn from_document(document: Document) -> Result<Self, TrackingError> {
         let content = document.read()?;
         Ok(Self {
             id: document.id,
@@ -128,23 +128,23 @@ impl LoggedModel {
     }
 
     fn json(&self) -> Value {
-        let one = &self.content;
-        let metrics = one.metrics.iter().map(|metric| metric.json(&self.id));
+        let data = &self.content;
+        let metrics = data.metrics.iter().map(|metric| metric.json(&self.id));
         json!({
-            "info": without_nothing(json!({
+            "info": omit_empty(json!({
                 "model_id": self.id,
-                "experiment_id": one.experiment,
-                "name": one.name,
+                "experiment_id": data.experiment,
+                "name": data.name,
                 "creation_timestamp_ms": ms(self.created_us),
-                "last_updated_timestamp_ms": ms(one.changed_us),
-                "artifact_uri": one.location,
-                "status": one.status,
-                "model_type": one.model_type,
-                "source_run_id": one.run,
-                "tags": pairs(&one.tags),
+                "last_updated_timestamp_ms": ms(data.changed_us),
+                "artifact_uri": data.location,
+                "status": data.status,
+                "model_type": data.model_type,
+                "source_run_id": data.run,
+                "tags": pairs(&data.tags),
             })),
-            "data": without_nothing(json!({
-                "params": pairs(&one.params),
+            "data": omit_empty(json!({
+                "params": pairs(&data.params),
                 "metrics": metrics.collect::<Vec<_>>(),
             })),
         })
@@ -158,30 +158,30 @@ struct Candidate<'a> {
 }
 
 impl Entity for Candidate<'_> {
-    fn cell(&self, field: &Field) -> Option<Cell<'_>> {
-        let (model, one) = (self.model, &self.model.content);
+    fn field_value(&self, field: &Field) -> Option<FieldValue<'_>> {
+        let (model, data) = (self.model, &self.model.content);
         match field {
-            Field::Attribute("id") => Some(Cell::text(&model.id)),
-            Field::Attribute("name") => Some(Cell::text(&one.name)),
-            Field::Attribute("type") => one.model_type.as_deref().map(Cell::text),
+            Field::Attribute("id") => Some(FieldValue::text(&model.id)),
+            Field::Attribute("name") => Some(FieldValue::text(&data.name)),
+            Field::Attribute("type") => data.model_type.as_deref().map(FieldValue::text),
             Field::Attribute("status") => {
-                let status = one.status.strip_prefix("LOGGED_MODEL_");
-                Some(Cell::text(status.unwrap_or(&one.status)))
+                let status = data.status.strip_prefix("LOGGED_MODEL_");
+                Some(FieldValue::text(status.unwrap_or(&data.status)))
             }
-            Field::Attribute("run") => one.run.as_deref().map(Cell::text),
-            Field::Attribute("created") => Some(Cell::Number(ms(model.created_us) as f64)),
-            Field::Attribute("changed") => Some(Cell::Number(ms(one.changed_us) as f64)),
-            Field::Tag(name) => one.tags.get(name).map(Cell::text),
-            Field::Param(name) => one.params.get(name).map(Cell::text),
+            Field::Attribute("run") => data.run.as_deref().map(FieldValue::text),
+            Field::Attribute("created") => Some(FieldValue::Number(ms(model.created_us) as f64)),
+            Field::Attribute("changed") => Some(FieldValue::Number(ms(data.changed_us) as f64)),
+            Field::Tag(name) => data.tags.get(name).map(FieldValue::text),
+            Field::Param(name) => data.params.get(name).map(FieldValue::text),
             Field::Metric(name) => {
-                let counts = |metric: &&Measured| {
+                let is_selected = |metric: &&ModelMetric| {
                     metric.key == *name
                         && (self.datasets.is_empty()
-                            || self.datasets.iter().any(|dataset| dataset.is_of(metric)))
+                            || self.datasets.iter().any(|dataset| dataset.matches(metric)))
                 };
-                let newest = one.metrics.iter().filter(counts);
+                let newest = data.metrics.iter().filter(is_selected);
                 let newest = newest.max_by_key(|metric| (metric.step, metric.at_ms));
-                newest.map(|metric| Cell::Number(f64::from_bits(metric.bits)))
+                newest.map(|metric| FieldValue::Number(f64::from_bits(metric.bits)))
             }
             _ => None,
         }
@@ -189,15 +189,19 @@ impl Entity for Candidate<'_> {
 }
 
 /// A logged model that the caller may see.
-pub async fn find(call: &Call, id: &str) -> Result<LoggedModel, Failure> {
-    let found = call.app.tracking.documents(KIND, Which::One(id)).await?;
-    let found = found.into_iter().next().map(LoggedModel::of).transpose()?;
+pub async fn find(call: &Call, id: &str) -> Result<LoggedModel, MlflowError> {
+    let found = call.app.tracking.documents(KIND, Selector::Id(id)).await?;
+    let found = found
+        .into_iter()
+        .next()
+        .map(LoggedModel::from_document)
+        .transpose()?;
     let found = found.filter(|one| call.identity.may_see_named(&one.content.tenant));
-    found.ok_or_else(|| Failure::unknown("logged model", id))
+    found.ok_or_else(|| MlflowError::unknown("logged model", id))
 }
 
 /// The owner of a logged model that the caller may see.
-async fn resource(call: &Call, id: &str) -> Result<Resource, Failure> {
+async fn resource(call: &Call, id: &str) -> Result<Resource, MlflowError> {
     call.identity.require(Role::Member)?;
     Ok(find(call, id).await?.resource())
 }
@@ -206,13 +210,13 @@ async fn resource(call: &Call, id: &str) -> Result<Resource, Failure> {
 async fn change(
     call: &Call,
     id: &str,
-    change: impl FnOnce(&mut Content) -> Result<(), TrackingError> + Send + 'static,
-) -> Result<LoggedModel, Failure> {
+    change: impl FnOnce(&mut LoggedModelData) -> Result<(), TrackingError> + Send + 'static,
+) -> Result<LoggedModel, MlflowError> {
     let store = |found: Vec<Document>, _| {
-        let gone = || TrackingError::Missing("the logged model was deleted".to_owned());
-        let document = found.into_iter().next().ok_or_else(gone)?;
+        let deleted = || TrackingError::NotFound("the logged model was deleted".to_owned());
+        let document = found.into_iter().next().ok_or_else(deleted)?;
         let scope = document.scope.clone();
-        let mut model = LoggedModel::of(document)?;
+        let mut model = LoggedModel::from_document(document)?;
         change(&mut model.content)?;
         model.content.changed_us = coordinator_driver::now_us();
         Ok((
@@ -223,17 +227,17 @@ async fn change(
     Ok(call
         .app
         .tracking
-        .change_documents(KIND, Which::One(id), store)
+        .update_documents(KIND, Selector::Id(id), store)
         .await?)
 }
 
-fn shown(model: &LoggedModel) -> Json<Value> {
-    answer(json!({ "model": model.json() }))
+fn model_response(model: &LoggedModel) -> Json<Value> {
+    respond(json!({ "model": model.json() }))
 }
 
 /// A logged model to create.
 #[derive(Deserialize)]
-pub struct New {
+pub struct NewLoggedModel {
     experiment_id: String,
     name: Option<String>,
     model_type: Option<String>,
@@ -245,14 +249,14 @@ pub struct New {
 }
 
 /// POST logged-models.
-pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
+pub async fn create(Args(call, new): Args<NewLoggedModel>) -> Result<Json<Value>, MlflowError> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
     let experiment = experiments::find(app, identity, &new.experiment_id).await?;
     experiment.require_active()?;
     let id = format!("{ID_PREFIX}{}", random_hex::<16>()?);
     let location = experiment.location();
-    let content = Content {
+    let content = LoggedModelData {
         tenant: identity.tenant.to_string(),
         user: identity.user.to_string(),
         location: format!("{}/models/{id}/artifacts", location.trim_end_matches('/')),
@@ -260,8 +264,8 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
         model_type: new.model_type,
         run: new.source_run_id.filter(|run| !run.is_empty()),
         status: "LOGGED_MODEL_PENDING".to_owned(),
-        tags: map(new.tags),
-        params: map(new.params),
+        tags: into_map(new.tags),
+        params: into_map(new.params),
         metrics: Vec::new(),
         changed_us: coordinator_driver::now_us(),
         experiment: experiment.id,
@@ -269,20 +273,20 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
     let (document, scope) = (id.clone(), experiments::scope(&call, &content.experiment));
     let put = move |_, _| Ok((Edits::default().put(&document, scope, &content)?, ()));
     app.tracking
-        .change_documents(KIND, Which::One(&id), put)
+        .update_documents(KIND, Selector::Id(&id), put)
         .await?;
-    Ok(shown(&find(&call, &id).await?))
+    Ok(model_response(&find(&call, &id).await?))
 }
 
 /// A logged model by its id.
 #[derive(Deserialize)]
-pub struct ById {
+pub struct ModelId {
     model_id: String,
 }
 
 /// GET logged-models/ID.
-pub async fn show(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
-    Ok(shown(&find(&call, &wanted.model_id).await?))
+pub async fn show(Args(call, args): Args<ModelId>) -> Result<Json<Value>, MlflowError> {
+    Ok(model_response(&find(&call, &args.model_id).await?))
 }
 
 /// What has become of the upload of a model.
@@ -293,7 +297,7 @@ pub struct Finalize {
 }
 
 /// PATCH logged-models/ID.
-pub async fn finalize(Ask(call, new): Ask<Finalize>) -> Result<Json<Value>, Failure> {
+pub async fn finalize(Args(call, new): Args<Finalize>) -> Result<Json<Value>, MlflowError> {
     let allowed = [
         "LOGGED_MODEL_PENDING",
         "LOGGED_MODEL_READY",
@@ -301,7 +305,7 @@ pub async fn finalize(Ask(call, new): Ask<Finalize>) -> Result<Json<Value>, Fail
     ];
     if !allowed.contains(&new.status.as_str()) {
         let allowed = allowed.join(", ");
-        return Err(Failure::invalid(format!(
+        return Err(MlflowError::invalid(format!(
             "status {:?} is not known; allowed are {allowed}",
             new.status
         )));
@@ -312,33 +316,33 @@ pub async fn finalize(Ask(call, new): Ask<Finalize>) -> Result<Json<Value>, Fail
         content.status = new.status;
         Ok(())
     });
-    Ok(shown(&change.await?))
+    Ok(model_response(&change.await?))
 }
 
 /// DELETE logged-models/ID.
-pub async fn delete(Ask(call, wanted): Ask<ById>) -> Result<Json<Value>, Failure> {
-    let id = wanted.model_id;
+pub async fn delete(Args(call, args): Args<ModelId>) -> Result<Json<Value>, MlflowError> {
+    let id = args.model_id;
     call.require_owner(&resource(&call, &id).await?)?;
     let document = id.clone();
     let remove = move |_, _| Ok((Edits::default().remove(document), ()));
     let removed = call
         .app
         .tracking
-        .change_documents(KIND, Which::One(&id), remove);
+        .update_documents(KIND, Selector::Id(&id), remove);
     call.audited(
         "logged-model.delete",
         &id,
         &[],
-        removed.err_into::<Failure>(),
+        removed.err_into::<MlflowError>(),
     )
     .await?;
-    forget_all(&call.app, &Owner::Model(id)).await?;
-    Ok(answer(json!({})))
+    remove_all_files(&call.app, &Owner::Model(id)).await?;
+    Ok(respond(json!({})))
 }
 
 /// Tags or parameters of a model.
 #[derive(Deserialize)]
-pub struct Pairs {
+pub struct ModelPairs {
     model_id: String,
     #[serde(default)]
     tags: Vec<Pair>,
@@ -347,7 +351,7 @@ pub struct Pairs {
 }
 
 /// PATCH logged-models/ID/tags.
-pub async fn set_tags(Ask(call, new): Ask<Pairs>) -> Result<Json<Value>, Failure> {
+pub async fn set_tags(Args(call, new): Args<ModelPairs>) -> Result<Json<Value>, MlflowError> {
     let model = resource(&call, &new.model_id).await?;
     match new.tags.as_slice() {
         [tag] if tag.key == VERSIONS_TAG && !call.owns(&model) => {
@@ -357,78 +361,82 @@ pub async fn set_tags(Ask(call, new): Ask<Pairs>) -> Result<Json<Value>, Failure
         _ => call.authorize_logging(&model).await?,
     }
     let change = change(&call, &new.model_id, |content| {
-        content.tags.extend(map(new.tags));
+        content.tags.extend(into_map(new.tags));
         Ok(())
     });
-    Ok(shown(&change.await?))
+    Ok(model_response(&change.await?))
 }
 
 /// POST logged-models/ID/params.
-pub async fn log_params(Ask(call, new): Ask<Pairs>) -> Result<Json<Value>, Failure> {
+pub async fn log_params(Args(call, new): Args<ModelPairs>) -> Result<Json<Value>, MlflowError> {
     call.authorize_logging(&resource(&call, &new.model_id).await?)
         .await?;
     let change = change(&call, &new.model_id, |content| {
-        content.params.extend(map(new.params));
+        content.params.extend(into_map(new.params));
         Ok(())
     });
     change.await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// A tag to delete.
 #[derive(Deserialize)]
-pub struct OldTag {
+pub struct DeleteTag {
     model_id: String,
     tag_key: String,
 }
 
 /// DELETE logged-models/ID/tags/KEY.
-pub async fn delete_tag(Ask(call, old): Ask<OldTag>) -> Result<Json<Value>, Failure> {
-    call.require_owner(&resource(&call, &old.model_id).await?)?;
-    let key = old.tag_key.clone();
-    let change = change(&call, &old.model_id, move |content| {
-        let missing = || TrackingError::Missing(format!("the logged model has no tag {key:?}"));
+pub async fn delete_tag(Args(call, args): Args<DeleteTag>) -> Result<Json<Value>, MlflowError> {
+    call.require_owner(&resource(&call, &args.model_id).await?)?;
+    let key = args.tag_key.clone();
+    let change = change(&call, &args.model_id, move |content| {
+        let missing = || TrackingError::NotFound(format!("the logged model has no tag {key:?}"));
         content.tags.remove(&key).map(drop).ok_or_else(missing)
     });
     call.audited(
         "logged-model.untag",
-        &old.model_id,
-        &[("key", &old.tag_key)],
+        &args.model_id,
+        &[("key", &args.tag_key)],
         change,
     )
     .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// A folder of a model.
 #[derive(Deserialize)]
-pub struct Folder {
+pub struct ListFiles {
     model_id: String,
     #[serde(default)]
     artifact_directory_path: String,
 }
 
 /// GET logged-models/ID/artifacts/directories.
-pub async fn list_files(Ask(call, wanted): Ask<Folder>) -> Result<Json<Value>, Failure> {
-    let folder = wanted.artifact_directory_path.trim_end_matches('/');
-    check_inner(folder)?;
-    let model = find(&call, &wanted.model_id).await?;
+pub async fn list_files(Args(call, args): Args<ListFiles>) -> Result<Json<Value>, MlflowError> {
+    let folder = args.artifact_directory_path.trim_end_matches('/');
+    check_relative(folder)?;
+    let model = find(&call, &args.model_id).await?;
     let files = files_of(&call.app, &Owner::Model(model.id)).await?;
-    let files = listed(&files, folder, &beneath(folder));
-    Ok(answer(
+    let files = list_folder(&files, folder, &folder_prefix(folder));
+    Ok(respond(
         json!({ "root_uri": model.content.location, "files": files }),
     ))
 }
 
 /// Notes metrics with the models that they are about. Of each, the last one for a data set counts.
-pub async fn measure(call: &Call, run: &str, metrics: Vec<Metric>) -> Result<(), Failure> {
-    let mut by_model: BTreeMap<String, Vec<Measured>> = BTreeMap::new();
+pub async fn record_metrics(
+    call: &Call,
+    run: &str,
+    metrics: Vec<Metric>,
+) -> Result<(), MlflowError> {
+    let mut by_model: BTreeMap<String, Vec<ModelMetric>> = BTreeMap::new();
     for metric in metrics {
         let Some(model) = metric.model_id.filter(|id| !id.is_empty()) else {
             continue;
         };
         let name = metric.dataset_name.filter(|name| !name.is_empty());
-        let measured = Measured {
+        let entry = ModelMetric {
             key: metric.key,
             bits: metric.value.0.to_bits(),
             at_ms: ms(metric.timestamp.us) as i64,
@@ -436,15 +444,16 @@ pub async fn measure(call: &Call, run: &str, metrics: Vec<Metric>) -> Result<(),
             run: run.to_owned(),
             dataset: name.map(|name| (name, metric.dataset_digest.unwrap_or_default())),
         };
-        by_model.entry(model).or_default().push(measured);
+        by_model.entry(model).or_default().push(entry);
     }
     for (model, new) in by_model {
-        let add = |content: &mut Content| {
+        let add = |content: &mut LoggedModelData| {
             for new in new {
-                let same = |known: &Measured| {
-                    (&known.key, &known.run, &known.dataset) == (&new.key, &new.run, &new.dataset)
+                let same = |stored: &ModelMetric| {
+                    (&stored.key, &stored.run, &stored.dataset)
+                        == (&new.key, &new.run, &new.dataset)
                 };
-                content.metrics.retain(|known| !same(known));
+                content.metrics.retain(|stored| !same(stored));
                 content.metrics.push(new);
             }
             Ok(())
@@ -464,7 +473,7 @@ pub struct Dataset {
 }
 
 impl Dataset {
-    fn is_of(&self, metric: &Measured) -> bool {
+    fn matches(&self, metric: &ModelMetric) -> bool {
         metric.dataset.as_ref().is_some_and(|(name, digest)| {
             *name == self.dataset_name
                 && self.dataset_digest.as_ref().is_none_or(|one| one == digest)
@@ -485,7 +494,7 @@ pub struct OrderBy {
 #[derive(Deserialize)]
 pub struct Search {
     #[serde(default)]
-    experiment_ids: Texts,
+    experiment_ids: StringList,
     filter: Option<String>,
     #[serde(default)]
     datasets: Vec<Dataset>,
@@ -496,11 +505,11 @@ pub struct Search {
 }
 
 /// POST logged-models/search.
-pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failure> {
-    let (filter, _) = searched(search.filter.as_deref(), &[], &GRAMMAR)?;
+pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
+    let (filter, _) = parse_search(search.filter.as_deref(), &[], &GRAMMAR)?;
     let mut orders = Vec::new();
     for order in &search.order_by {
-        let parsed = Order::parse(&order.field_name, &GRAMMAR).map_err(Failure::invalid)?;
+        let parsed = Order::parse(&order.field_name, &GRAMMAR).map_err(MlflowError::invalid)?;
         let parsed = Order {
             is_descending: !order.ascending.unwrap_or(true),
             ..parsed
@@ -510,13 +519,17 @@ pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failu
     let mut found = Vec::new();
     for experiment in &search.experiment_ids.0 {
         let scope = experiments::scope(&call, experiment);
-        let models = call.app.tracking.documents(KIND, Which::Of(&scope)).await?;
+        let models = call
+            .app
+            .tracking
+            .documents(KIND, Selector::Scope(&scope))
+            .await?;
         for model in models {
-            found.push(LoggedModel::of(model)?);
+            found.push(LoggedModel::from_document(model)?);
         }
     }
     let datasets = search.datasets.as_slice();
-    found.retain(|model| filter.holds(&Candidate { model, datasets }));
+    found.retain(|model| filter.matches(&Candidate { model, datasets }));
     // The newest first, where no order is asked for.
     found.reverse();
     found.sort_by(|one, other| {
@@ -536,7 +549,7 @@ pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failu
         by.find(|found| found.is_ne())
             .unwrap_or(std::cmp::Ordering::Equal)
     });
-    let (page, next) = search.page.cut(found, PAGE, LARGEST_PAGE)?;
+    let (page, next) = search.page.paginate(found, PAGE_SIZE, MAX_PAGE_SIZE)?;
     let page: Vec<Value> = page.iter().map(LoggedModel::json).collect();
-    Ok(answer(json!({ "models": page, "next_page_token": next })))
+    Ok(respond(json!({ "models": page, "next_page_token": next })))
 }

@@ -2,7 +2,7 @@
 //!
 //! Requirements are those that MLflow has noted. All else is read by the model server, which loads it with MLflow.
 
-use crate::error::Failure;
+use crate::error::MlflowError;
 use coordinator_api::server::App;
 use coordinator_services::credentials::secrets::random_hex;
 use futures::TryStreamExt as _;
@@ -16,22 +16,22 @@ const REQUIREMENTS: &str = "requirements.txt";
 const ENVIRONMENT: &str = "python_env.yaml";
 const MANIFEST: &str = "manifest.json";
 /// Longest of these files that is read.
-const LONGEST_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The manifest of a model's files, which is added to them. Files that are no model of MLflow's stay as they are.
-pub async fn describe(
+pub async fn generate(
     app: &App,
     name: &str,
     run: &str,
     files: &mut Vec<Artifact>,
-) -> Result<(&'static str, Value), Failure> {
+) -> Result<(&'static str, Value), MlflowError> {
     if !files.iter().any(|file| file.path == MODEL) {
         return Ok(("files", json!({})));
     }
     let mut texts = BTreeMap::new();
     for file in files.iter() {
-        let is_read = [MODEL, REQUIREMENTS, ENVIRONMENT].contains(&file.path.as_str());
-        if is_read && file.size_bytes <= LONGEST_BYTES {
+        let is_metadata = [MODEL, REQUIREMENTS, ENVIRONMENT].contains(&file.path.as_str());
+        if is_metadata && file.size_bytes <= MAX_FILE_BYTES {
             let bytes: Vec<_> = app.blobs.get(&file.sha256).await?.try_collect().await?;
             let text = String::from_utf8_lossy(&bytes.concat()).into_owned();
             texts.insert(file.path.clone(), text);
@@ -46,7 +46,7 @@ pub async fn describe(
     let bytes = manifest.to_string().into_bytes();
     let size_bytes = bytes.len() as u64;
     let bytes = futures::stream::iter([Ok::<_, std::io::Error>(bytes.into())]);
-    let (sha256, _) = app.blobs.take(bytes, LONGEST_BYTES).await?;
+    let (sha256, _) = app.blobs.put_unhashed(bytes, MAX_FILE_BYTES).await?;
     files.retain(|file| file.path != MANIFEST);
     files.push(Artifact {
         path: MANIFEST.to_owned(),
@@ -68,7 +68,7 @@ fn manifest(model: &str, requirements: &str, environment: &str) -> Value {
         .lines()
         .find_map(|line| line.strip_prefix("python:"));
     let python = python.map(|version| version.trim().trim_matches(['\'', '"']));
-    let after = |name: &str| {
+    let value_of = |name: &str| {
         let line = model.lines().find_map(|line| line.strip_prefix(name));
         line.map(|value| value.trim().trim_matches(['\'', '"']))
     };
@@ -85,7 +85,7 @@ fn manifest(model: &str, requirements: &str, environment: &str) -> Value {
         "class": flavors.next().unwrap_or("python_function"),
         "format": "mlflow",
         "python": python,
-        "versions": { "mlflow": after("mlflow_version:") },
+        "versions": { "mlflow": value_of("mlflow_version:") },
         "requirements": requirements,
         "signature": null,
         "example": null,
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_says_what_mlflow_has_noted() {
+    fn builds_manifest_from_mlflow_metadata() {
         let model = "artifact_path: model\nflavors:\n  python_function:\n    env:\n      virtualenv: python_env.yaml\n  \
                      sklearn:\n    pickled_model: model.pkl\nmlflow_version: 3.18.2\n";
         let requirements =

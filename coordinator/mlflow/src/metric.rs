@@ -1,6 +1,6 @@
 //! A metric value as MLflow clients send it.
 
-use crate::request::{Real, Time, Whole};
+use crate::request::{Float64, Int64, Time};
 use platform_spec::tracking::Point;
 use serde::Deserialize;
 
@@ -10,12 +10,12 @@ pub struct Metric {
     /// Name.
     pub key: String,
     /// Value.
-    pub value: Real,
+    pub value: Float64,
     /// When it was measured.
     pub timestamp: Time,
     /// Step at which it was measured.
     #[serde(default)]
-    pub step: Whole,
+    pub step: Int64,
     /// The logged model that it is about.
     pub model_id: Option<String>,
     /// The data set on which it was measured.

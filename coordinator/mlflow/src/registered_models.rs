@@ -1,30 +1,32 @@
 //! Registered models as MLflow's clients know them. Models and versions are those of the platform's registry; descriptions,
 //! tags and aliases are kept beside them.
 
-use crate::entities::{answer, searched};
-use crate::error::Failure;
-use crate::registry::{Content, KIND, Model, all, content, find, find_version, tenant_of};
-use crate::request::{Ask, Page, Pair, Texts, Whole, map};
+use crate::entities::{parse_search, respond};
+use crate::error::MlflowError;
+use crate::registry::{
+    KIND, Model, ModelMetadata, content, find, find_version, list_models, tenant_of,
+};
+use crate::request::{Args, Int64, Page, Pair, StringList, into_map};
 use axum::Json;
 use coordinator_api::server::{App, Call};
 use coordinator_api::tracking::changes::Details;
-use coordinator_tracking::search::{Grammar, Kind, compare};
-use coordinator_tracking::{Document, Edits, Which};
+use coordinator_tracking::search::{FieldType, Grammar, compare};
+use coordinator_tracking::{Document, Edits, Selector};
 use futures::TryFutureExt as _;
 use platform_spec::Role;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-const PAGE: usize = 100;
-const LARGEST_PAGE: usize = 1_000;
-const LONGEST_ALIAS: usize = 255;
+const PAGE_SIZE: usize = 100;
+const MAX_PAGE_SIZE: usize = 1_000;
+const MAX_ALIAS_BYTES: usize = 255;
 
 const GRAMMAR: Grammar = Grammar {
     attributes: &[
-        ("name", "name", Kind::Text),
-        ("timestamp", "changed", Kind::Number),
-        ("last_updated_timestamp", "changed", Kind::Number),
-        ("creation_timestamp", "created", Kind::Number),
+        ("name", "name", FieldType::Text),
+        ("timestamp", "changed", FieldType::Number),
+        ("last_updated_timestamp", "changed", FieldType::Number),
+        ("creation_timestamp", "created", FieldType::Number),
     ],
     has_metrics: false,
     has_params: false,
@@ -33,19 +35,19 @@ const GRAMMAR: Grammar = Grammar {
 };
 
 /// A model that the caller may change.
-pub async fn find_own(call: &Call, name: &str) -> Result<Model, Failure> {
+pub async fn find_owned(call: &Call, name: &str) -> Result<Model, MlflowError> {
     let model = find(call, name).await?;
     call.require_owner(&model.resource(call).await?)?;
     Ok(model)
 }
 
 /// A model that the caller may delete or rename, which affects every version.
-async fn find_removable(call: &Call, name: &str) -> Result<Model, Failure> {
-    let model = find_own(call, name).await?;
+async fn find_removable(call: &Call, name: &str) -> Result<Model, MlflowError> {
+    let model = find_owned(call, name).await?;
     for version in &model.versions {
         call.require_owner(&version.resource(call, &model).await?)?;
     }
-    refuse_deployed(&call.app, name, None)?;
+    check_not_deployed(&call.app, name, None)?;
     Ok(model)
 }
 
@@ -54,9 +56,9 @@ async fn edit(
     call: &Call,
     name: &str,
     (action, details): (&str, Details<'_>),
-    change: impl FnOnce(&mut Content) + Send + 'static,
-) -> Result<(), Failure> {
-    find_own(call, name).await?;
+    change: impl FnOnce(&mut ModelMetadata) + Send + 'static,
+) -> Result<(), MlflowError> {
+    find_owned(call, name).await?;
     call.audited(action, name, details, store(call, name, change))
         .await
 }
@@ -65,8 +67,8 @@ async fn edit(
 pub async fn store(
     call: &Call,
     name: &str,
-    change: impl FnOnce(&mut Content) + Send + 'static,
-) -> Result<(), Failure> {
+    change: impl FnOnce(&mut ModelMetadata) + Send + 'static,
+) -> Result<(), MlflowError> {
     let tenant = tenant_of(call, name).await?;
     let id = name.to_owned();
     let store = move |found: Vec<Document>, _| {
@@ -78,12 +80,12 @@ pub async fn store(
     Ok(call
         .app
         .tracking
-        .change_documents(KIND, Which::One(name), store)
+        .update_documents(KIND, Selector::Id(name), store)
         .await?)
 }
 
 /// Refuses to take away what serves requests.
-pub fn refuse_deployed(app: &App, model: &str, version: Option<u64>) -> Result<(), Failure> {
+pub fn check_not_deployed(app: &App, model: &str, version: Option<u64>) -> Result<(), MlflowError> {
     let is_deployed = app.driver.read(|state| {
         let mut all = state
             .deployments()
@@ -92,9 +94,9 @@ pub fn refuse_deployed(app: &App, model: &str, version: Option<u64>) -> Result<(
         all.any(|one| version.is_none_or(|version| one.releases.contains_key(&version)))
     });
     if is_deployed {
-        let what = version.map_or_else(String::new, |version| format!("version {version} of "));
-        return Err(Failure::invalid(format!(
-            "{what}model {model:?} is deployed; first run: platform deployments stop {model}"
+        let prefix = version.map_or_else(String::new, |version| format!("version {version} of "));
+        return Err(MlflowError::invalid(format!(
+            "{prefix}model {model:?} is deployed; first run: platform deployments stop {model}"
         )));
     }
     Ok(())
@@ -102,48 +104,48 @@ pub fn refuse_deployed(app: &App, model: &str, version: Option<u64>) -> Result<(
 
 /// A model to create.
 #[derive(Deserialize)]
-pub struct New {
+pub struct NewModel {
     name: String,
     description: Option<String>,
     #[serde(default)]
     tags: Vec<Pair>,
 }
 
-fn check_name(name: &str) -> Result<(), Failure> {
+fn check_name(name: &str) -> Result<(), MlflowError> {
     let is_bad = |letter: char| letter == '/' || letter == ':' || letter.is_control();
     if name.trim().is_empty() || name.len() > 250 || name.contains(is_bad) {
-        return Err(Failure::invalid(format!(
+        return Err(MlflowError::invalid(format!(
             "model name {name:?} is not valid; allowed are 1 to 250 characters without / and :"
         )));
     }
     Ok(())
 }
 
-async fn shown(call: &Call, name: &str) -> Result<Json<Value>, Failure> {
-    Ok(answer(
+async fn model_response(call: &Call, name: &str) -> Result<Json<Value>, MlflowError> {
+    Ok(respond(
         json!({ "registered_model": find(call, name).await?.json() }),
     ))
 }
 
 /// POST registered-models/create.
-pub async fn create(Ask(call, new): Ask<New>) -> Result<Json<Value>, Failure> {
+pub async fn create(Args(call, args): Args<NewModel>) -> Result<Json<Value>, MlflowError> {
     call.identity.require(Role::Member)?;
-    check_name(&new.name)?;
+    check_name(&args.name)?;
     let tenant = call.identity.tenant.as_str();
-    call.app.tracking.create_model(&new.name, tenant).await?;
+    call.app.tracking.create_model(&args.name, tenant).await?;
     let owner = Some(call.identity.user.to_string());
-    store(&call, &new.name, |content| {
-        *content = Content {
+    store(&call, &args.name, |content| {
+        *content = ModelMetadata {
             owner,
-            description: new.description.unwrap_or_default(),
-            tags: map(new.tags),
+            description: args.description.unwrap_or_default(),
+            tags: into_map(args.tags),
             created_us: coordinator_driver::now_us(),
-            ..Content::default()
+            ..ModelMetadata::default()
         };
     })
     .await?;
-    call.audit("model.create", &new.name, &[]).await?;
-    shown(&call, &new.name).await
+    call.audit("model.create", &args.name, &[]).await?;
+    model_response(&call, &args.name).await
 }
 
 /// A model by its name.
@@ -153,8 +155,8 @@ pub struct ByName {
 }
 
 /// GET registered-models/get.
-pub async fn show(Ask(call, wanted): Ask<ByName>) -> Result<Json<Value>, Failure> {
-    shown(&call, &wanted.name).await
+pub async fn show(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowError> {
+    model_response(&call, &args.name).await
 }
 
 /// A search for models or versions.
@@ -164,21 +166,21 @@ pub struct Search {
     pub filter: Option<String>,
     /// Fields to sort by.
     #[serde(default)]
-    pub order_by: Texts,
+    pub order_by: StringList,
     /// The page.
     #[serde(flatten)]
     pub page: Page,
 }
 
 /// GET registered-models/search. By name, where no order is asked for.
-pub async fn search(Ask(call, search): Ask<Search>) -> Result<Json<Value>, Failure> {
-    let (filter, order) = searched(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
-    let mut found = all(&call).await?;
-    found.retain(|model| filter.holds(model));
+pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
+    let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;
+    let mut found = list_models(&call).await?;
+    found.retain(|model| filter.matches(model));
     found.sort_by(|one, other| compare(&order, one, other));
-    let (page, next) = search.page.cut(found, PAGE, LARGEST_PAGE)?;
+    let (page, next) = search.page.paginate(found, PAGE_SIZE, MAX_PAGE_SIZE)?;
     let page: Vec<Value> = page.iter().map(Model::json).collect();
-    Ok(answer(
+    Ok(respond(
         json!({ "registered_models": page, "next_page_token": next }),
     ))
 }
@@ -192,12 +194,12 @@ pub struct Update {
 }
 
 /// PATCH registered-models/update.
-pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure> {
-    edit(&call, &new.name, ("model.describe", &[]), |content| {
-        content.description = new.description;
+pub async fn update(Args(call, args): Args<Update>) -> Result<Json<Value>, MlflowError> {
+    edit(&call, &args.name, ("model.describe", &[]), |content| {
+        content.description = args.description;
     })
     .await?;
-    shown(&call, &new.name).await
+    model_response(&call, &args.name).await
 }
 
 /// Another name.
@@ -208,22 +210,27 @@ pub struct Rename {
 }
 
 /// POST registered-models/rename.
-pub async fn rename(Ask(call, new): Ask<Rename>) -> Result<Json<Value>, Failure> {
-    check_name(&new.new_name)?;
-    find_removable(&call, &new.name).await?;
+pub async fn rename(Args(call, args): Args<Rename>) -> Result<Json<Value>, MlflowError> {
+    check_name(&args.new_name)?;
+    find_removable(&call, &args.name).await?;
     let rename = call
         .app
         .tracking
-        .rename_model(&new.name, &new.new_name)
-        .err_into::<Failure>();
-    call.audited("model.rename", &new.name, &[("to", &new.new_name)], rename)
-        .await?;
-    shown(&call, &new.new_name).await
+        .rename_model(&args.name, &args.new_name)
+        .err_into::<MlflowError>();
+    call.audited(
+        "model.rename",
+        &args.name,
+        &[("to", &args.new_name)],
+        rename,
+    )
+    .await?;
+    model_response(&call, &args.new_name).await
 }
 
 /// DELETE registered-models/delete.
-pub async fn delete(Ask(call, old): Ask<ByName>) -> Result<Json<Value>, Failure> {
-    let count = find_removable(&call, &old.name)
+pub async fn delete(Args(call, args): Args<ByName>) -> Result<Json<Value>, MlflowError> {
+    let count = find_removable(&call, &args.name)
         .await?
         .versions
         .len()
@@ -231,11 +238,11 @@ pub async fn delete(Ask(call, old): Ask<ByName>) -> Result<Json<Value>, Failure>
     let remove = call
         .app
         .tracking
-        .remove_model(&old.name, None)
-        .err_into::<Failure>();
-    call.audited("model.delete", &old.name, &[("versions", &count)], remove)
+        .remove_model(&args.name, None)
+        .err_into::<MlflowError>();
+    call.audited("model.delete", &args.name, &[("versions", &count)], remove)
         .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// A tag of a model.
@@ -247,33 +254,33 @@ pub struct Tag {
 }
 
 /// POST registered-models/set-tag.
-pub async fn set_tag(Ask(call, new): Ask<Tag>) -> Result<Json<Value>, Failure> {
-    let key = new.tag.key.clone();
+pub async fn set_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowError> {
+    let key = args.tag.key.clone();
     edit(
         &call,
-        &new.name,
+        &args.name,
         ("model.tag", &[("key", &key)]),
         |content| {
-            content.tags.insert(new.tag.key, new.tag.value);
+            content.tags.insert(args.tag.key, args.tag.value);
         },
     )
     .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// DELETE registered-models/delete-tag.
-pub async fn delete_tag(Ask(call, old): Ask<Tag>) -> Result<Json<Value>, Failure> {
-    let key = old.tag.key.clone();
+pub async fn delete_tag(Args(call, args): Args<Tag>) -> Result<Json<Value>, MlflowError> {
+    let key = args.tag.key.clone();
     edit(
         &call,
-        &old.name,
+        &args.name,
         ("model.untag", &[("key", &key)]),
         move |content| {
-            content.tags.remove(&old.tag.key);
+            content.tags.remove(&args.tag.key);
         },
     )
     .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// An alias of a version.
@@ -281,57 +288,57 @@ pub async fn delete_tag(Ask(call, old): Ask<Tag>) -> Result<Json<Value>, Failure
 pub struct Alias {
     name: String,
     alias: String,
-    version: Option<Whole>,
+    version: Option<Int64>,
 }
 
 /// POST registered-models/alias. It moves, if another version has it.
-pub async fn set_alias(Ask(call, new): Ask<Alias>) -> Result<Json<Value>, Failure> {
-    let alias = new.alias.clone();
+pub async fn set_alias(Args(call, args): Args<Alias>) -> Result<Json<Value>, MlflowError> {
+    let alias = args.alias.clone();
     let is_plain = |letter: char| letter.is_alphanumeric() || "_-".contains(letter);
     let is_number = |text: &str| {
         text.strip_prefix('v')
             .is_some_and(|rest| rest.parse::<u64>().is_ok())
     };
-    if alias.is_empty() || alias.len() > LONGEST_ALIAS || !alias.chars().all(is_plain) {
-        return Err(Failure::invalid(format!(
-            "alias {alias:?} is not valid; allowed are 1 to {LONGEST_ALIAS} letters, digits, _ and -"
+    if alias.is_empty() || alias.len() > MAX_ALIAS_BYTES || !alias.chars().all(is_plain) {
+        return Err(MlflowError::invalid(format!(
+            "alias {alias:?} is not valid; allowed are 1 to {MAX_ALIAS_BYTES} letters, digits, _ and -"
         )));
     }
     if alias == "latest" || is_number(&alias) {
-        return Err(Failure::invalid(format!(
+        return Err(MlflowError::invalid(format!(
             "alias {alias:?} has a meaning of its own; allowed is any but latest and v1, v2, …"
         )));
     }
-    let number = new
+    let number = args
         .version
-        .map_or(0, |Whole(version)| version.max(0) as u64);
-    let (model, _) = find_version(&call, &new.name, number).await?;
+        .map_or(0, |Int64(version)| version.max(0) as u64);
+    let (model, _) = find_version(&call, &args.name, number).await?;
     let from = model.content.aliases.get(&alias).map(u64::to_string);
     let (from, to) = (from.unwrap_or_default(), number.to_string());
-    let details = [("alias", new.alias.as_str()), ("from", &from), ("to", &to)];
+    let details = [("alias", args.alias.as_str()), ("from", &from), ("to", &to)];
     edit(
         &call,
-        &new.name,
+        &args.name,
         ("model.alias", &details),
         move |content| {
             content.aliases.insert(alias, number);
         },
     )
     .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// DELETE registered-models/alias.
-pub async fn delete_alias(Ask(call, old): Ask<Alias>) -> Result<Json<Value>, Failure> {
-    let alias = old.alias.clone();
+pub async fn delete_alias(Args(call, args): Args<Alias>) -> Result<Json<Value>, MlflowError> {
+    let alias = args.alias.clone();
     edit(
         &call,
-        &old.name,
+        &args.name,
         ("model.unalias", &[("alias", &alias)]),
         move |content| {
-            content.aliases.remove(&old.alias);
+            content.aliases.remove(&args.alias);
         },
     )
     .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }

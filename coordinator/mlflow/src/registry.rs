@@ -1,11 +1,11 @@
 //! Registered models and their versions, joined with the descriptions, tags and aliases that only MLflow has.
 
-use crate::entities::{Tags, ms, pairs, without_nothing};
-use crate::error::Failure;
+use crate::entities::{Tags, ms, omit_empty, pairs};
+use crate::error::MlflowError;
 use coordinator_api::server::{App, Call};
 use coordinator_api::tracking::changes::Resource;
-use coordinator_tracking::search::{Cell, Entity, Field};
-use coordinator_tracking::{Document, RegisteredModel, TrackingError, Which};
+use coordinator_tracking::search::{Entity, Field, FieldValue};
+use coordinator_tracking::{Document, RegisteredModel, Selector, TrackingError};
 use platform_spec::tracking::ModelVersion;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, HashMap};
 pub const KIND: &str = "model";
 
 /// Tag of models that are no models but prompts.
-const IS_PROMPT: &str = "mlflow.prompt.is_prompt";
+const IS_PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
 
 /// What is kept beside a model.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Content {
+pub struct ModelMetadata {
     /// The user who owns it. Absent: whoever registered its first version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
@@ -45,14 +45,14 @@ pub struct Model {
     /// The tenant that it belongs to.
     pub tenant: String,
     /// What is kept beside it.
-    pub content: Content,
+    pub content: ModelMetadata,
     /// Oldest first.
     pub versions: Vec<Version>,
 }
 
 impl Model {
     /// Its owner.
-    pub async fn resource(&self, call: &Call) -> Result<Resource, Failure> {
+    pub async fn resource(&self, call: &Call) -> Result<Resource, MlflowError> {
         let user = match (&self.content.owner, self.versions.first()) {
             (Some(owner), _) => owner.clone(),
             (None, Some(first)) => first.resource(call, self).await?.user,
@@ -82,9 +82,9 @@ impl Model {
         let first = self.versions.first().map(Version::created_us);
         let created_us = match self.content.created_us {
             0 => first.unwrap_or_default(),
-            known => known,
+            stored_us => stored_us,
         };
-        without_nothing(json!({
+        omit_empty(json!({
             "name": self.name,
             "creation_timestamp": ms(created_us),
             "last_updated_timestamp": ms(self.changed_us()),
@@ -102,66 +102,70 @@ impl Model {
 }
 
 impl Entity for Model {
-    fn cell(&self, field: &Field) -> Option<Cell<'_>> {
+    fn field_value(&self, field: &Field) -> Option<FieldValue<'_>> {
         match field {
-            Field::Attribute("name") => Some(Cell::text(&self.name)),
-            Field::Attribute("created") => Some(Cell::Number(ms(self.content.created_us) as f64)),
-            Field::Attribute("changed") => Some(Cell::Number(ms(self.changed_us()) as f64)),
+            Field::Attribute("name") => Some(FieldValue::text(&self.name)),
+            Field::Attribute("created") => {
+                Some(FieldValue::Number(ms(self.content.created_us) as f64))
+            }
+            Field::Attribute("changed") => Some(FieldValue::Number(ms(self.changed_us()) as f64)),
             Field::Tag(name) => match self.content.tags.get(name) {
                 // Clients ask for it with every search.
-                None if name == IS_PROMPT => Some(Cell::text("false")),
-                tag => tag.map(Cell::text),
+                None if name == IS_PROMPT_TAG => Some(FieldValue::text("false")),
+                tag => tag.map(FieldValue::text),
             },
             _ => None,
         }
     }
 }
 
-pub fn content(document: Option<Document>) -> Result<Content, TrackingError> {
-    document.map_or_else(|| Ok(Content::default()), |document| document.read())
+pub fn content(document: Option<Document>) -> Result<ModelMetadata, TrackingError> {
+    document.map_or_else(|| Ok(ModelMetadata::default()), |document| document.read())
 }
 
 /// The tenant of a model that the caller may see.
-pub async fn tenant_of(call: &Call, name: &str) -> Result<String, Failure> {
+pub async fn tenant_of(call: &Call, name: &str) -> Result<String, MlflowError> {
     let owner = call.app.tracking.model_owner(name).await?;
     let may_see = |owner: &String| call.identity.may_see_named(owner);
     owner
         .filter(may_see)
-        .ok_or_else(|| Failure::unknown("registered model", name))
+        .ok_or_else(|| MlflowError::unknown("registered model", name))
 }
 
 /// A model that the caller may see, with its versions.
-pub async fn find(call: &Call, name: &str) -> Result<Model, Failure> {
+pub async fn find(call: &Call, name: &str) -> Result<Model, MlflowError> {
     let tracking = &call.app.tracking;
     let tenant = tenant_of(call, name).await?;
-    let kept = tracking.documents(KIND, Which::One(name)).await?;
-    let known = tracking.model(name).await?;
+    let documents = tracking.documents(KIND, Selector::Id(name)).await?;
+    let record = tracking.model(name).await?;
     Ok(Model {
         name: name.to_owned(),
         tenant,
-        content: content(kept.into_iter().next())?,
-        versions: of_model(&call.app, name, known).await?,
+        content: content(documents.into_iter().next())?,
+        versions: load_versions(&call.app, name, record).await?,
     })
 }
 
 /// All models that the caller may see, by name.
-pub async fn all(call: &Call) -> Result<Vec<Model>, Failure> {
+pub async fn list_models(call: &Call) -> Result<Vec<Model>, MlflowError> {
     let tracking = &call.app.tracking;
     let mut names = tracking.model_names().await?;
     names.retain(|(_, tenant)| call.identity.may_see_named(tenant));
     let ids: Vec<&str> = names.iter().map(|(name, _)| name.as_str()).collect();
-    let kept = tracking.documents(KIND, Which::Each(&ids)).await?;
-    let mut kept: HashMap<String, Document> =
-        kept.into_iter().map(|one| (one.id.clone(), one)).collect();
-    let known = tracking.models().await?.into_iter();
-    let mut known: HashMap<String, RegisteredModel> =
-        known.map(|model| (model.name.clone(), model)).collect();
+    let documents = tracking.documents(KIND, Selector::Ids(&ids)).await?;
+    let mut documents: HashMap<String, Document> = documents
+        .into_iter()
+        .map(|one| (one.id.clone(), one))
+        .collect();
+    let record = tracking.models().await?.into_iter();
+    let mut record: HashMap<String, RegisteredModel> =
+        record.map(|model| (model.name.clone(), model)).collect();
     let mut models = Vec::with_capacity(names.len());
     for (name, tenant) in names {
         models.push(Model {
             tenant,
-            content: content(kept.remove(&name))?,
-            versions: of_model(&call.app, &name, known.remove(&name)).await?,
+            content: content(documents.remove(&name))?,
+            versions: load_versions(&call.app, &name, record.remove(&name)).await?,
             name,
         });
     }
@@ -174,7 +178,7 @@ pub const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
 
 /// What is kept beside a version.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct VersionContent {
+pub struct VersionMetadata {
     /// The user who registered it. Absent: the owner of its run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
@@ -199,24 +203,24 @@ pub struct VersionContent {
 /// A version of a model.
 #[derive(Clone)]
 pub struct Version {
-    pub known: ModelVersion,
-    pub content: VersionContent,
+    pub record: ModelVersion,
+    pub content: VersionMetadata,
 }
 
 impl Version {
     /// Its owner.
-    pub async fn resource(&self, call: &Call, model: &Model) -> Result<Resource, Failure> {
+    pub async fn resource(&self, call: &Call, model: &Model) -> Result<Resource, MlflowError> {
         let user = match &self.content.owner {
             Some(owner) => owner.clone(),
             None => {
-                let run = call.app.tracking.summary(&self.known.run).await?;
+                let run = call.app.tracking.summary(&self.record.run).await?;
                 let run = run.map(|run| call.run_resource(&run));
                 let run = run.filter(|run| run.users_tenant == model.tenant);
                 run.map(|run| run.user).unwrap_or_default()
             }
         };
         Ok(Resource::new(
-            subject(&model.name, self.known.version),
+            subject(&model.name, self.record.version),
             &user,
             &model.tenant,
         ))
@@ -224,7 +228,7 @@ impl Version {
 
     /// When it was registered.
     pub fn created_us(&self) -> u64 {
-        self.known.created_us
+        self.record.created_us
     }
 
     /// `None`, `Staging`, `Production` or `Archived`.
@@ -235,7 +239,7 @@ impl Version {
     pub fn source(&self) -> String {
         match self.content.source.as_str() {
             // One that the platform's SDK has registered.
-            "" => format!("platform:/{}/{}", self.known.name, self.known.version),
+            "" => format!("platform:/{}/{}", self.record.name, self.record.version),
             source => source.to_owned(),
         }
     }
@@ -243,17 +247,17 @@ impl Version {
     /// As clients read it, with the aliases that its model gives it.
     pub fn json(&self, model: &Model) -> Value {
         let aliases = model.content.aliases.iter();
-        let aliases = aliases.filter(|(_, version)| **version == self.known.version);
+        let aliases = aliases.filter(|(_, version)| **version == self.record.version);
         let content = &self.content;
-        without_nothing(json!({
-            "name": self.known.name,
-            "version": self.known.version.to_string(),
-            "creation_timestamp": ms(self.known.created_us),
-            "last_updated_timestamp": ms(content.changed_us.max(self.known.created_us)),
+        omit_empty(json!({
+            "name": self.record.name,
+            "version": self.record.version.to_string(),
+            "creation_timestamp": ms(self.record.created_us),
+            "last_updated_timestamp": ms(content.changed_us.max(self.record.created_us)),
             "current_stage": self.stage(),
             "description": (!content.description.is_empty()).then_some(&content.description),
             "source": self.source(),
-            "run_id": (!self.known.run.is_empty()).then_some(&self.known.run),
+            "run_id": (!self.record.run.is_empty()).then_some(&self.record.run),
             "run_link": content.run_link,
             "model_id": content.model_id,
             "status": "READY",
@@ -264,38 +268,42 @@ impl Version {
 }
 
 impl Entity for Version {
-    fn cell(&self, field: &Field) -> Option<Cell<'_>> {
+    fn field_value(&self, field: &Field) -> Option<FieldValue<'_>> {
         match field {
-            Field::Attribute("name") => Some(Cell::text(&self.known.name)),
-            Field::Attribute("version") => Some(Cell::Number(self.known.version as f64)),
-            Field::Attribute("run") => Some(Cell::text(&self.known.run)),
-            Field::Attribute("source") => Some(Cell::text(self.source())),
-            Field::Attribute("created") => Some(Cell::Number(ms(self.known.created_us) as f64)),
-            Field::Tag(name) => self.content.tags.get(name).map(Cell::text),
+            Field::Attribute("name") => Some(FieldValue::text(&self.record.name)),
+            Field::Attribute("version") => Some(FieldValue::Number(self.record.version as f64)),
+            Field::Attribute("run") => Some(FieldValue::text(&self.record.run)),
+            Field::Attribute("source") => Some(FieldValue::text(self.source())),
+            Field::Attribute("created") => {
+                Some(FieldValue::Number(ms(self.record.created_us) as f64))
+            }
+            Field::Tag(name) => self.content.tags.get(name).map(FieldValue::text),
             _ => None,
         }
     }
 }
 
 /// Versions of a model with what is kept beside them.
-pub async fn of_model(
+pub async fn load_versions(
     app: &App,
     name: &str,
-    known: Option<RegisteredModel>,
-) -> Result<Vec<Version>, Failure> {
-    let kept = app
+    record: Option<RegisteredModel>,
+) -> Result<Vec<Version>, MlflowError> {
+    let documents = app
         .tracking
-        .documents(VERSION_KIND, Which::Of(name))
+        .documents(VERSION_KIND, Selector::Scope(name))
         .await?;
-    let mut kept: HashMap<String, Document> =
-        kept.into_iter().map(|one| (one.id.clone(), one)).collect();
-    let versions = known.map_or_else(Vec::new, |known| known.versions);
+    let mut documents: HashMap<String, Document> = documents
+        .into_iter()
+        .map(|one| (one.id.clone(), one))
+        .collect();
+    let versions = record.map_or_else(Vec::new, |record| record.versions);
     let mut found = Vec::with_capacity(versions.len());
-    for known in versions {
-        let document = kept.remove(&format!("{name}/{}", known.version));
+    for record in versions {
+        let document = documents.remove(&format!("{name}/{}", record.version));
         let content = document.map(|document| document.read()).transpose()?;
         found.push(Version {
-            known,
+            record,
             content: content.unwrap_or_default(),
         });
     }
@@ -307,15 +315,16 @@ pub async fn find_version(
     call: &Call,
     name: &str,
     version: u64,
-) -> Result<(Model, Version), Failure> {
+) -> Result<(Model, Version), MlflowError> {
     let model = find(call, name).await?;
-    let place = model
+    let index = model
         .versions
         .iter()
-        .position(|one| one.known.version == version);
-    let place = place
-        .ok_or_else(|| Failure::missing(format!("model {name:?} has no version {version}")))?;
-    let version = model.versions[place].clone();
+        .position(|one| one.record.version == version);
+    let index = index.ok_or_else(|| {
+        MlflowError::not_found(format!("model {name:?} has no version {version}"))
+    })?;
+    let version = model.versions[index].clone();
     Ok((model, version))
 }
 

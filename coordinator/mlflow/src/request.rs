@@ -1,7 +1,7 @@
 //! Requests of MLflow's clients: fields of a JSON body, of the query or of the path, whichever the endpoint takes. Unknown
 //! ones are ignored, and those that are null are not there.
 
-use crate::error::Failure;
+use crate::error::MlflowError;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts as _, RawPathParams, Request};
 use coordinator_api::server::{App, Call};
@@ -18,41 +18,44 @@ const MAX_LIST_ITEMS: usize = 10_000;
 const MAX_TIME_MS: i64 = i64::MAX / 1000;
 
 /// Who asks, and what for.
-pub struct Ask<T>(pub Call, pub T);
+pub struct Args<T>(pub Call, pub T);
 
-impl<T: DeserializeOwned> FromRequest<App> for Ask<T> {
-    type Rejection = Failure;
+impl<T: DeserializeOwned> FromRequest<App> for Args<T> {
+    type Rejection = MlflowError;
 
-    async fn from_request(request: Request, app: &App) -> Result<Self, Failure> {
+    async fn from_request(request: Request, app: &App) -> Result<Self, MlflowError> {
         let (call, fields) = read(request, app).await?;
-        let wanted = T::deserialize(Value::Object(fields));
-        let wanted = wanted
-            .map_err(|error| Failure::invalid(format!("the request cannot be read: {error}")))?;
-        Ok(Self(call, wanted))
+        let args = T::deserialize(Value::Object(fields));
+        let args = args.map_err(|error| {
+            MlflowError::invalid(format!("the request cannot be read: {error}"))
+        })?;
+        Ok(Self(call, args))
     }
 }
 
-async fn read(request: Request, app: &App) -> Result<(Call, Map<String, Value>), Failure> {
+async fn read(request: Request, app: &App) -> Result<(Call, Map<String, Value>), MlflowError> {
     let (mut parts, body) = request.into_parts();
     let call = Call::from_request_parts(&mut parts, app).await?;
-    let in_path = RawPathParams::from_request_parts(&mut parts, app).await;
-    let in_path = in_path.map_err(|error| Failure::invalid(error.to_string()))?;
-    let mut fields = in_query(parts.uri.query().unwrap_or_default());
-    let in_path: Vec<(String, Value)> = in_path
+    let path_params = RawPathParams::from_request_parts(&mut parts, app).await;
+    let path_params = path_params.map_err(|error| MlflowError::invalid(error.to_string()))?;
+    let mut fields = parse_query(parts.uri.query().unwrap_or_default());
+    let path_params: Vec<(String, Value)> = path_params
         .iter()
         .map(|(name, value)| (name.to_owned(), value.into()))
         .collect();
     let body = Bytes::from_request(Request::from_parts(parts, body), app).await;
-    let body = body.map_err(|error| Failure::invalid(error.to_string()))?;
+    let body = body.map_err(|error| MlflowError::invalid(error.to_string()))?;
     if !body.is_empty() {
-        let body: Map<String, Value> = serde_json::from_slice(&body)
-            .map_err(|error| Failure::invalid(format!("the body is no JSON object: {error}")))?;
+        let body: Map<String, Value> = serde_json::from_slice(&body).map_err(|error| {
+            MlflowError::invalid(format!("the body is no JSON object: {error}"))
+        })?;
         fields.extend(body);
     }
-    fields.extend(in_path);
+    fields.extend(path_params);
     fields.retain(|_, value| !value.is_null());
     for (name, value) in &fields {
-        check_size(value, 1).map_err(|why| Failure::invalid(format!("{name:.80} {why}")))?;
+        check_size(value, 1)
+            .map_err(|reason| MlflowError::invalid(format!("{name:.80} {reason}")))?;
     }
     Ok((call, fields))
 }
@@ -72,7 +75,7 @@ fn check_size(value: &Value, depth: usize) -> Result<(), String> {
 }
 
 /// Fields of a query. One that comes several times is a list.
-fn in_query(query: &str) -> Map<String, Value> {
+fn parse_query(query: &str) -> Map<String, Value> {
     let mut fields = Map::new();
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
         let value = Value::from(value);
@@ -87,11 +90,11 @@ fn in_query(query: &str) -> Map<String, Value> {
 
 /// A whole number. Some clients write 64-bit numbers as text, as protocol buffers do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Whole(pub i64);
+pub struct Int64(pub i64);
 
-impl<'de> Deserialize<'de> for Whole {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let value = Value::deserialize(from)?;
+impl<'de> Deserialize<'de> for Int64 {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = Value::deserialize(deserializer)?;
         let number = match &value {
             Value::String(text) => text.parse().ok(),
             value => value.as_i64().or_else(|| {
@@ -113,8 +116,8 @@ pub struct Time {
 }
 
 impl<'de> Deserialize<'de> for Time {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let Whole(ms) = Whole::deserialize(from)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let Int64(ms) = Int64::deserialize(deserializer)?;
         if ms > MAX_TIME_MS {
             return Err(D::Error::custom(format!(
                 "the time {ms} is out of range; times are milliseconds since 1970, so divide nanoseconds by 1,000,000"
@@ -128,11 +131,11 @@ impl<'de> Deserialize<'de> for Time {
 
 /// A number, also one that JSON has no digits for.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub struct Real(pub f64);
+pub struct Float64(pub f64);
 
-impl<'de> Deserialize<'de> for Real {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let value = Value::deserialize(from)?;
+impl<'de> Deserialize<'de> for Float64 {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = Value::deserialize(deserializer)?;
         let number = match &value {
             Value::String(text) => text.parse().ok(),
             value => value.as_f64(),
@@ -144,11 +147,11 @@ impl<'de> Deserialize<'de> for Real {
 
 /// Texts: of a query with a single one it is that.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Texts(pub Vec<String>);
+pub struct StringList(pub Vec<String>);
 
-impl<'de> Deserialize<'de> for Texts {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let mut texts: Vec<String> = match Value::deserialize(from)? {
+impl<'de> Deserialize<'de> for StringList {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut texts: Vec<String> = match Value::deserialize(deserializer)? {
             Value::String(text) => vec![text],
             value => Vec::deserialize(value).map_err(D::Error::custom)?,
         };
@@ -170,7 +173,7 @@ pub struct Pair {
 }
 
 /// Pairs as a map; the last of a name counts.
-pub fn map(pairs: Vec<Pair>) -> BTreeMap<String, String> {
+pub fn into_map(pairs: Vec<Pair>) -> BTreeMap<String, String> {
     pairs
         .into_iter()
         .map(|pair| (pair.key, pair.value))
@@ -181,46 +184,46 @@ pub fn map(pairs: Vec<Pair>) -> BTreeMap<String, String> {
 #[derive(Debug, Clone, Default, Deserialize)]
 pub struct Page {
     /// Most things to return.
-    pub max_results: Option<Whole>,
+    pub max_results: Option<Int64>,
     /// Where the page begins.
     pub page_token: Option<String>,
 }
 
 impl Page {
     /// How many things to return.
-    pub fn limit(&self, usual: usize, most: usize) -> Result<usize, Failure> {
+    pub fn limit(&self, default: usize, max: usize) -> Result<usize, MlflowError> {
         match self.max_results {
-            None => Ok(usual),
-            Some(Whole(given)) => usize::try_from(given)
+            None => Ok(default),
+            Some(Int64(given)) => usize::try_from(given)
                 .ok()
-                .filter(|given| (1..=most).contains(given))
+                .filter(|given| (1..=max).contains(given))
                 .ok_or_else(|| {
-                    Failure::invalid(format!("max_results is {given}; allowed are 1 to {most}"))
+                    MlflowError::invalid(format!("max_results is {given}; allowed are 1 to {max}"))
                 }),
         }
     }
 
     /// How many things to pass over.
-    pub fn skip(&self) -> Result<usize, Failure> {
+    pub fn offset(&self) -> Result<usize, MlflowError> {
         match self.page_token.as_deref() {
             None | Some("") => Ok(0),
             Some(token) => token
                 .parse()
-                .map_err(|_| Failure::invalid(format!("page_token {token:?} is of no page"))),
+                .map_err(|_| MlflowError::invalid(format!("page_token {token:?} is of no page"))),
         }
     }
 
     /// Cuts the page out of a whole list, and names the one that follows.
-    pub fn cut<T>(
+    pub fn paginate<T>(
         &self,
         all: Vec<T>,
-        usual: usize,
-        most: usize,
-    ) -> Result<(Vec<T>, Option<String>), Failure> {
-        let (limit, skip) = (self.limit(usual, most)?, self.skip()?);
-        let end = skip.saturating_add(limit);
+        default: usize,
+        max: usize,
+    ) -> Result<(Vec<T>, Option<String>), MlflowError> {
+        let (limit, offset) = (self.limit(default, max)?, self.offset()?);
+        let end = offset.saturating_add(limit);
         let next = (all.len() > end).then(|| end.to_string());
-        Ok((all.into_iter().skip(skip).take(limit).collect(), next))
+        Ok((all.into_iter().skip(offset).take(limit).collect(), next))
     }
 }
 
@@ -230,40 +233,44 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_query_gives_texts_and_lists() {
-        let fields = in_query("name=a%2Fb&order_by=name+DESC&order_by=x&order_by=y");
+    fn parses_repeated_query_parameters_as_lists() {
+        let fields = parse_query("name=a%2Fb&order_by=name+DESC&order_by=x&order_by=y");
         let expected = json!({ "name": "a/b", "order_by": ["name DESC", "x", "y"] });
         assert_eq!(Value::Object(fields), expected);
     }
 
     #[test]
-    fn numbers_are_read_as_all_clients_write_them() {
-        let whole = |value: Value| Whole::deserialize(value).ok().map(|Whole(number)| number);
-        assert_eq!(whole(json!(1_700_000_000_123_i64)), Some(1_700_000_000_123));
-        assert_eq!(whole(json!("17")), Some(17));
-        assert_eq!(whole(json!(3.0)), Some(3));
-        assert_eq!(whole(json!(3.5)), None);
-        assert_eq!(whole(json!("x")), None);
-        let real = |value: Value| Real::deserialize(value).ok().map(|Real(number)| number);
-        assert!(real(json!("NaN")).is_some_and(f64::is_nan));
-        assert_eq!(real(json!("-Infinity")), Some(f64::NEG_INFINITY));
-        assert_eq!(real(json!("abc")), None);
-        assert_eq!(real(json!(1)), Some(1.0));
+    fn parses_numbers_from_json_numbers_and_strings() {
+        let int = |value: Value| Int64::deserialize(value).ok().map(|Int64(number)| number);
+        assert_eq!(int(json!(1_700_000_000_123_i64)), Some(1_700_000_000_123));
+        assert_eq!(int(json!("17")), Some(17));
+        assert_eq!(int(json!(3.0)), Some(3));
+        assert_eq!(int(json!(3.5)), None);
+        assert_eq!(int(json!("x")), None);
+        let float = |value: Value| {
+            Float64::deserialize(value)
+                .ok()
+                .map(|Float64(number)| number)
+        };
+        assert!(float(json!("NaN")).is_some_and(f64::is_nan));
+        assert_eq!(float(json!("-Infinity")), Some(f64::NEG_INFINITY));
+        assert_eq!(float(json!("abc")), None);
+        assert_eq!(float(json!(1)), Some(1.0));
     }
 
     #[test]
-    fn pages_follow_one_another() {
+    fn paginates_with_tokens_and_rejects_invalid_parameters() {
         let page = |max_results, token: Option<&str>| Page {
-            max_results: Some(Whole(max_results)),
+            max_results: Some(Int64(max_results)),
             page_token: token.map(str::to_owned),
         };
         let all = || vec![1, 2, 3];
-        let (first, next) = page(2, None).cut(all(), 10, 10).unwrap();
+        let (first, next) = page(2, None).paginate(all(), 10, 10).unwrap();
         assert_eq!((first, next.as_deref()), (vec![1, 2], Some("2")));
-        let (last, next) = page(2, next.as_deref()).cut(all(), 10, 10).unwrap();
+        let (last, next) = page(2, next.as_deref()).paginate(all(), 10, 10).unwrap();
         assert_eq!((last, next), (vec![3], None));
-        assert!(page(0, None).cut(all(), 10, 10).is_err());
-        assert!(page(11, None).cut(all(), 10, 10).is_err());
-        assert!(page(1, Some("rubbish")).cut(all(), 10, 10).is_err());
+        assert!(page(0, None).paginate(all(), 10, 10).is_err());
+        assert!(page(11, None).paginate(all(), 10, 10).is_err());
+        assert!(page(1, Some("rubbish")).paginate(all(), 10, 10).is_err());
     }
 }

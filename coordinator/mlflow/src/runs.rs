@@ -3,21 +3,21 @@
 //! A script that runs on the platform gets the run that it is part of, so that its metrics, its log and its cost are one
 //! run's. Further runs that it begins are nested in that one.
 
-use crate::entities::{LONGEST_TAG, answer, check_key, cut, ms, number, searched};
-use crate::error::Failure;
-use crate::experiments::{self, View, shown_id, stored_id};
+use crate::entities::{MAX_TAG_CHARS, check_key, ms, number, parse_search, respond, truncate};
+use crate::error::MlflowError;
+use crate::experiments::{self, ViewType, public_id, stored_id};
 use crate::inputs;
-use crate::request::{Ask, Page, Pair, Texts, Time, map};
+use crate::request::{Args, Page, Pair, StringList, Time, into_map};
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
 use coordinator_api::server::{App, Call, Identity};
-use coordinator_api::tracking::handlers::{end_of, place_behind, read_place};
-use coordinator_api::tracking::permissions::sees;
+use coordinator_api::tracking::handlers::{inferred_end, next_cursor, parse_cursor};
+use coordinator_api::tracking::permissions::may_see_run;
 use coordinator_core::state::State as Replicated;
 use coordinator_services::credentials::secrets::random_hex;
-use coordinator_tracking::search::{RUNS_OF_MLFLOW, RunSearch, plain_param};
+use coordinator_tracking::search::{MLFLOW_RUN_GRAMMAR, RunSearch, format_param};
 use coordinator_tracking::{
-    Author, Batch, NewRun, RunChange, RunSummary, TrackedRun, TrackingError, is_tracked_run,
+    Author, Batch, NewRun, RunSummary, RunUpdate, TrackedRun, TrackingError, is_tracked_run,
 };
 use futures::TryFutureExt as _;
 use platform_spec::Role;
@@ -28,15 +28,15 @@ use std::collections::BTreeMap;
 
 /// From 3.4 on clients would send traces as protocol buffers, and not as files of the trace.
 pub const VERSION: &str = "3.3.2";
-const PAGE: usize = 1_000;
-const LARGEST_PAGE: usize = 50_000;
-const LARGEST_HISTORY: usize = 25_000;
+const PAGE_SIZE: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 50_000;
+const MAX_HISTORY_POINTS: usize = 25_000;
 const RUN_NAME: &str = "mlflow.runName";
 const PARENT: &str = "mlflow.parentRunId";
 
 /// GET server-info.
-pub async fn server_info(Ask(..): Ask<Value>) -> Json<Value> {
-    answer(json!({
+pub async fn server_info(Args(..): Args<Value>) -> Json<Value> {
+    respond(json!({
         "store_type": "SqlStore",
         "version": VERSION,
         "workspaces_enabled": false,
@@ -48,29 +48,29 @@ pub async fn server_info(Ask(..): Ask<Value>) -> Json<Value> {
 
 /// A run by its id, which clients write in two ways.
 #[derive(Debug, Clone, Deserialize)]
-pub struct ById {
+pub struct RunRef {
     run_id: Option<String>,
     run_uuid: Option<String>,
 }
 
-impl ById {
+impl RunRef {
     /// The id.
-    pub fn id(&self) -> Result<&str, Failure> {
+    pub fn id(&self) -> Result<&str, MlflowError> {
         let id = self.run_id.as_deref().or(self.run_uuid.as_deref());
         id.filter(|id| !id.is_empty())
-            .ok_or_else(|| Failure::invalid("run_id is missing"))
+            .ok_or_else(|| MlflowError::invalid("run_id is missing"))
     }
 }
 
 /// A run that the caller may see.
-pub async fn find(call: &Call, run: &str) -> Result<RunSummary, Failure> {
-    let found = call.app.tracking.summary(tracked(run)?).await?;
-    let found = found.filter(|found| is_seen(call, found));
-    found.ok_or_else(|| Failure::unknown("run", run))
+pub async fn find(call: &Call, run: &str) -> Result<RunSummary, MlflowError> {
+    let found = call.app.tracking.summary(check_run_id(run)?).await?;
+    let found = found.filter(|found| is_visible(call, found));
+    found.ok_or_else(|| MlflowError::unknown("run", run))
 }
 
 /// A run that the caller may change.
-pub async fn find_own(call: &Call, run: &str) -> Result<RunSummary, Failure> {
+pub async fn find_owned(call: &Call, run: &str) -> Result<RunSummary, MlflowError> {
     call.identity.require(Role::Member)?;
     let found = find(call, run).await?;
     call.require_own_run(&found)?;
@@ -78,7 +78,7 @@ pub async fn find_own(call: &Call, run: &str) -> Result<RunSummary, Failure> {
 }
 
 /// A run that the caller may log to.
-pub async fn find_for_logging(call: &Call, run: &str) -> Result<RunSummary, Failure> {
+pub async fn find_for_logging(call: &Call, run: &str) -> Result<RunSummary, MlflowError> {
     call.identity.require(Role::Member)?;
     let found = find(call, run).await?;
     call.authorize_logging(&call.run_resource(&found)).await?;
@@ -86,16 +86,23 @@ pub async fn find_for_logging(call: &Call, run: &str) -> Result<RunSummary, Fail
 }
 
 /// Stores a batch in a run that the caller may log to.
-pub async fn log_in_own(call: &Call, run: &str, batch: impl Fn() -> Batch) -> Result<(), Failure> {
+pub async fn log_authorized(
+    call: &Call,
+    run: &str,
+    batch: impl Fn() -> Batch,
+) -> Result<(), MlflowError> {
     call.identity.require(Role::Member)?;
     // The owner is recognised inside the write transaction, which saves a read. The error `None` means somebody else.
     let caller = call.clone();
     let permit = move |found: Option<&RunSummary>| match found {
-        Some(run) if is_seen(&caller, run) && caller.owns(&caller.run_resource(run)) => Ok(()),
+        Some(run) if is_visible(&caller, run) && caller.owns(&caller.run_resource(run)) => Ok(()),
         _ => Err(None::<TrackingError>),
     };
     let tracking = &call.app.tracking;
-    match tracking.log_batch_if(tracked(run)?, batch(), permit).await {
+    match tracking
+        .log_batch_if(check_run_id(run)?, batch(), permit)
+        .await
+    {
         Ok(()) => Ok(()),
         Err(Some(error)) => Err(error.into()),
         Err(None) => {
@@ -106,37 +113,37 @@ pub async fn log_in_own(call: &Call, run: &str, batch: impl Fn() -> Batch) -> Re
 }
 
 /// Refuses what cannot be the id of a run.
-fn tracked(run: &str) -> Result<&str, Failure> {
+fn check_run_id(run: &str) -> Result<&str, MlflowError> {
     match is_tracked_run(run) {
         true => Ok(run),
-        false => Err(Failure::unknown("run", run)),
+        false => Err(MlflowError::unknown("run", run)),
     }
 }
 
-fn is_seen(Call { app, identity }: &Call, run: &RunSummary) -> bool {
-    app.driver.read(|state| sees(state, identity, run))
+fn is_visible(Call { app, identity }: &Call, run: &RunSummary) -> bool {
+    app.driver.read(|state| may_see_run(state, identity, run))
 }
 
 /// Where the files of a run are.
 pub fn artifact_uri(run: &RunSummary) -> String {
-    let own = run.context["artifact_uri"].as_str().map(str::to_owned);
-    own.unwrap_or_else(|| {
-        let experiment = shown_id(&run.experiment);
+    let custom = run.context["artifact_uri"].as_str().map(str::to_owned);
+    custom.unwrap_or_else(|| {
+        let experiment = public_id(&run.experiment);
         format!("mlflow-artifacts:/{experiment}/{}/artifacts", run.run)
     })
 }
 
 /// A run as clients read it. It borrows its texts: to copy a page of runs into a [`Value`] takes longer than to find them.
 #[derive(Serialize)]
-struct Shown<'a> {
-    data: Data<'a>,
-    info: Info<'a>,
+struct RunJson<'a> {
+    data: RunData<'a>,
+    info: RunInfo<'a>,
     inputs: Value,
     outputs: Value,
 }
 
 #[derive(Serialize)]
-struct Data<'a> {
+struct RunData<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     metrics: Vec<Metric<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -159,7 +166,7 @@ struct Entry<'a> {
 }
 
 #[derive(Serialize)]
-struct Info<'a> {
+struct RunInfo<'a> {
     artifact_uri: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     end_time: Option<u64>,
@@ -173,8 +180,8 @@ struct Info<'a> {
     user_id: &'a str,
 }
 
-fn info<'a>(app: &App, state: &Replicated, run: &'a RunSummary) -> Info<'a> {
-    let end = end_of(app, state, &run.run, &run.status);
+fn info<'a>(app: &App, state: &Replicated, run: &'a RunSummary) -> RunInfo<'a> {
+    let end = inferred_end(app, state, &run.run, &run.status);
     let status = match (run.status.as_str(), end) {
         (_, Some((_, end))) if end.kind.is_success() => "FINISHED",
         (_, Some(_)) | ("failed", None) => "FAILED",
@@ -188,10 +195,10 @@ fn info<'a>(app: &App, state: &Replicated, run: &'a RunSummary) -> Info<'a> {
         "" => &run.run,
         name => name,
     };
-    Info {
+    RunInfo {
         artifact_uri: artifact_uri(run),
         end_time: ended_us.map(ms),
-        experiment_id: shown_id(&run.experiment),
+        experiment_id: public_id(&run.experiment),
         lifecycle_stage: if run.is_deleted { "deleted" } else { "active" },
         run_id: &run.run,
         run_name: name,
@@ -202,7 +209,7 @@ fn info<'a>(app: &App, state: &Replicated, run: &'a RunSummary) -> Info<'a> {
     }
 }
 
-fn json_of<'a>(run: &'a TrackedRun, info: Info<'a>, noted: Option<&Value>) -> Shown<'a> {
+fn run_json<'a>(run: &'a TrackedRun, info: RunInfo<'a>, lineage: Option<&Value>) -> RunJson<'a> {
     let metrics = run.metrics.iter().map(|(key, latest)| Metric {
         key,
         step: latest.point.step,
@@ -213,7 +220,7 @@ fn json_of<'a>(run: &'a TrackedRun, info: Info<'a>, noted: Option<&Value>) -> Sh
         key,
         value: match value {
             Value::String(text) => text.into(),
-            other => plain_param(other).into(),
+            other => format_param(other).into(),
         },
     });
     let mut tags = BTreeMap::new();
@@ -228,46 +235,46 @@ fn json_of<'a>(run: &'a TrackedRun, info: Info<'a>, noted: Option<&Value>) -> Sh
         key,
         value: value.into(),
     });
-    Shown {
-        data: Data {
+    RunJson {
+        data: RunData {
             metrics: metrics.collect(),
             params: params.collect(),
             tags: tags.collect(),
         },
         info,
-        inputs: noted.map_or_else(|| json!({}), inputs::inputs),
-        outputs: noted.map_or_else(|| json!({}), inputs::outputs),
+        inputs: lineage.map_or_else(|| json!({}), inputs::inputs),
+        outputs: lineage.map_or_else(|| json!({}), inputs::outputs),
     }
 }
 
 /// Runs as clients read them.
-async fn json_of_all<'a>(app: &App, runs: &'a [TrackedRun]) -> Result<Vec<Shown<'a>>, Failure> {
+async fn runs_json<'a>(app: &App, runs: &'a [TrackedRun]) -> Result<Vec<RunJson<'a>>, MlflowError> {
     let ids: Vec<&str> = runs.iter().map(|run| run.summary.run.as_str()).collect();
-    let noted = inputs::of_runs(app, &ids).await?;
-    let infos: Vec<Info<'a>> = app.driver.read(|state| {
+    let lineage = inputs::load_for_runs(app, &ids).await?;
+    let infos: Vec<RunInfo<'a>> = app.driver.read(|state| {
         let runs = runs.iter();
         runs.map(|run| info(app, state, &run.summary)).collect()
     });
     let runs = runs.iter().zip(infos);
     Ok(runs
-        .map(|(run, info)| json_of(run, info, noted.get(&run.summary.run)))
+        .map(|(run, info)| run_json(run, info, lineage.get(&run.summary.run)))
         .collect())
 }
 
-async fn shown(app: &App, run: &str) -> Result<Response, Failure> {
+async fn run_response(app: &App, run: &str) -> Result<Response, MlflowError> {
     #[derive(Serialize)]
-    struct One<'a> {
-        run: Option<Shown<'a>>,
+    struct RunResponse<'a> {
+        run: Option<RunJson<'a>>,
     }
     let found = app.tracking.run(run).await?;
-    let found = [found.ok_or_else(|| Failure::unknown("run", run))?];
-    let run = json_of_all(app, &found).await?.pop();
-    Ok(Json(One { run }).into_response())
+    let found = [found.ok_or_else(|| MlflowError::unknown("run", run))?];
+    let run = runs_json(app, &found).await?.pop();
+    Ok(Json(RunResponse { run }).into_response())
 }
 
 /// A run to begin.
 #[derive(Deserialize)]
-pub struct New {
+pub struct CreateRun {
     experiment_id: Option<String>,
     user_id: Option<String>,
     run_name: Option<String>,
@@ -277,38 +284,39 @@ pub struct New {
 }
 
 /// POST runs/create.
-pub async fn create(Ask(call, new): Ask<New>) -> Result<Response, Failure> {
+pub async fn create(Args(call, args): Args<CreateRun>) -> Result<Response, MlflowError> {
     let Call { app, identity } = &call;
     identity.require(Role::Member)?;
-    let id = new.experiment_id.as_deref().filter(|id| !id.is_empty());
-    let experiment = experiments::find(app, identity, id.unwrap_or(experiments::DEFAULT)).await?;
+    let id = args.experiment_id.as_deref().filter(|id| !id.is_empty());
+    let experiment =
+        experiments::find(app, identity, id.unwrap_or(experiments::DEFAULT_ID)).await?;
     experiment.require_active()?;
-    for tag in &new.tags {
+    for tag in &args.tags {
         check_key(&tag.key)?;
     }
-    let mut tags = map(new.tags);
+    let mut tags = into_map(args.tags);
     tags.values_mut()
-        .for_each(|value| *value = cut(std::mem::take(value), LONGEST_TAG));
+        .for_each(|value| *value = truncate(std::mem::take(value), MAX_TAG_CHARS));
     let (name, tagged) = (
-        new.run_name.filter(|name| !name.is_empty()),
+        args.run_name.filter(|name| !name.is_empty()),
         tags.remove(RUN_NAME),
     );
     let name = match (name, tagged) {
         (Some(name), Some(tagged)) if name != tagged => {
-            return Err(Failure::invalid(format!(
+            return Err(MlflowError::invalid(format!(
                 "run_name is {name:?}, and the tag {RUN_NAME} is {tagged:?}; give one of them, or the same twice"
             )));
         }
         (Some(name), _) | (None, Some(name)) => name,
-        (None, None) => made_up_name()?,
+        (None, None) => random_name()?,
     };
     let parent = tags
         .get(PARENT)
         .filter(|parent| is_tracked_run(parent))
         .cloned();
-    let started = new.start_time.filter(|time| time.us > 0);
+    let started = args.start_time.filter(|time| time.us > 0);
     let mut context = json!({ "client": "mlflow" });
-    if let Some(user) = new.user_id.filter(|user| !user.is_empty()) {
+    if let Some(user) = args.user_id.filter(|user| !user.is_empty()) {
         context["user_id"] = user.into();
     }
     let mut run = NewRun {
@@ -346,10 +354,10 @@ pub async fn create(Ask(call, new): Ask<New>) -> Result<Response, Failure> {
             }
         }
     }
-    shown(app, &run.run).await
+    run_response(app, &run.run).await
 }
 
-fn new_id(identity: &Identity, is_first: bool) -> Result<String, Failure> {
+fn new_id(identity: &Identity, is_first: bool) -> Result<String, MlflowError> {
     Ok(match identity.run() {
         Some(run) if is_first => run.to_string(),
         Some(run) => format!("{run}.{}", random_hex::<4>()?),
@@ -358,76 +366,76 @@ fn new_id(identity: &Identity, is_first: bool) -> Result<String, Failure> {
 }
 
 /// A name for people to tell runs by.
-fn made_up_name() -> Result<String, Failure> {
-    const FIRST: [&str; 16] = [
+fn random_name() -> Result<String, MlflowError> {
+    const ADJECTIVES: [&str; 16] = [
         "amber", "bold", "brisk", "calm", "clear", "crisp", "eager", "fair", "keen", "light",
         "mild", "quick", "quiet", "solid", "spry", "warm",
     ];
-    const SECOND: [&str; 16] = [
+    const NOUNS: [&str; 16] = [
         "badger", "birch", "comet", "crane", "delta", "falcon", "fjord", "heron", "lynx", "maple",
         "otter", "pine", "reef", "robin", "tiger", "willow",
     ];
     let random = u32::from_str_radix(&random_hex::<4>()?, 16).unwrap_or_default() as usize;
-    let (first, second) = (FIRST[random % 16], SECOND[random / 16 % 16]);
+    let (first, second) = (ADJECTIVES[random % 16], NOUNS[random / 16 % 16]);
     Ok(format!("{first}-{second}-{}", random / 256 % 1000))
 }
 
 /// GET runs/get.
-pub async fn show(Ask(call, wanted): Ask<ById>) -> Result<Response, Failure> {
-    let run = find(&call, wanted.id()?).await?;
-    shown(&call.app, &run.run).await
+pub async fn show(Args(call, args): Args<RunRef>) -> Result<Response, MlflowError> {
+    let run = find(&call, args.id()?).await?;
+    run_response(&call.app, &run.run).await
 }
 
 /// A search for runs.
 #[derive(Deserialize)]
 pub struct Search {
     #[serde(default)]
-    experiment_ids: Texts,
+    experiment_ids: StringList,
     filter: Option<String>,
     #[serde(default)]
-    run_view_type: View,
+    run_view_type: ViewType,
     #[serde(default)]
-    order_by: Texts,
+    order_by: StringList,
     #[serde(flatten)]
     page: Page,
 }
 
 /// A page of runs.
 #[derive(Serialize)]
-struct Runs<'a> {
+struct RunPage<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     next_page_token: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    runs: Vec<Shown<'a>>,
+    runs: Vec<RunJson<'a>>,
 }
 
 /// POST runs/search.
-pub async fn search(Ask(call, search): Ask<Search>) -> Result<Response, Failure> {
+pub async fn search(Args(call, search): Args<Search>) -> Result<Response, MlflowError> {
     let filter = search.filter.as_deref();
-    let (filter, order) = searched(filter, &search.order_by.0, &RUNS_OF_MLFLOW)?;
-    let place = search
+    let (filter, order) = parse_search(filter, &search.order_by.0, &MLFLOW_RUN_GRAMMAR)?;
+    let cursor = search
         .page
         .page_token
         .as_deref()
         .filter(|token| !token.is_empty());
-    let place = place.map(read_place).transpose()?;
+    let cursor = cursor.map(parse_cursor).transpose()?;
     let experiments = search.experiment_ids.0.iter();
     let search = RunSearch {
         experiments: Some(experiments.map(|id| stored_id(id).to_owned()).collect()),
         stage: search.run_view_type.into(),
         filter,
         order,
-        is_by_start: true,
-        limit: search.page.limit(PAGE, LARGEST_PAGE)?,
-        skip: place.map_or(0, |(skip, _)| skip),
-        newest: place.map(|(_, newest)| newest),
+        order_by_start: true,
+        limit: search.page.limit(PAGE_SIZE, MAX_PAGE_SIZE)?,
+        skip: cursor.map_or(0, |(skip, _)| skip),
+        newest: cursor.map(|(_, newest)| newest),
         with_details: true,
         ..RunSearch::default()
     };
     let found = call.app.search_runs(&call.identity, &search, None).await?;
-    let page = Runs {
-        next_page_token: place_behind(&search, &found),
-        runs: json_of_all(&call.app, &found.runs).await?,
+    let page = RunPage {
+        next_page_token: next_cursor(&search, &found),
+        runs: runs_json(&call.app, &found.runs).await?,
     };
     Ok(Json(page).into_response())
 }
@@ -436,16 +444,16 @@ pub async fn search(Ask(call, search): Ask<Search>) -> Result<Response, Failure>
 #[derive(Deserialize)]
 pub struct Update {
     #[serde(flatten)]
-    run: ById,
+    run: RunRef,
     status: Option<String>,
     end_time: Option<Time>,
     run_name: Option<String>,
 }
 
 /// POST runs/update.
-pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure> {
-    let run = find_for_logging(&call, new.run.id()?).await?.run;
-    let status = match new.status.as_deref() {
+pub async fn update(Args(call, args): Args<Update>) -> Result<Json<Value>, MlflowError> {
+    let run = find_for_logging(&call, args.run.id()?).await?.run;
+    let status = match args.status.as_deref() {
         None => None,
         Some("RUNNING") => Some("running"),
         Some("SCHEDULED") => Some("scheduled"),
@@ -453,15 +461,15 @@ pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure>
         Some("FAILED") => Some("failed"),
         Some("KILLED") => Some("killed"),
         Some(other) => {
-            return Err(Failure::invalid(format!(
+            return Err(MlflowError::invalid(format!(
                 "status {other:?} is not known; allowed are RUNNING, SCHEDULED, FINISHED, FAILED and KILLED"
             )));
         }
     };
-    let change = RunChange {
+    let change = RunUpdate {
         status: status.map(str::to_owned),
-        ended_us: new.end_time.map(|time| time.us),
-        name: new.run_name.filter(|name| !name.is_empty()),
+        ended_us: args.end_time.map(|time| time.us),
+        name: args.run_name.filter(|name| !name.is_empty()),
         is_deleted: None,
     };
     call.app.tracking.update_run(&run, change).await?;
@@ -470,14 +478,18 @@ pub async fn update(Ask(call, new): Ask<Update>) -> Result<Json<Value>, Failure>
         .app
         .driver
         .read(|state| info(&call.app, state, &summary));
-    Ok(answer(json!({ "run_info": info })))
+    Ok(respond(json!({ "run_info": info })))
 }
 
-async fn set_deleted(call: &Call, run: &ById, is_deleted: bool) -> Result<Json<Value>, Failure> {
-    let run = find_own(call, run.id()?).await?.run;
-    let change = RunChange {
+async fn set_deleted(
+    call: &Call,
+    run: &RunRef,
+    is_deleted: bool,
+) -> Result<Json<Value>, MlflowError> {
+    let run = find_owned(call, run.id()?).await?.run;
+    let change = RunUpdate {
         is_deleted: Some(is_deleted),
-        ..RunChange::default()
+        ..RunUpdate::default()
     };
     let action = if is_deleted {
         "run.delete"
@@ -485,44 +497,44 @@ async fn set_deleted(call: &Call, run: &ById, is_deleted: bool) -> Result<Json<V
         "run.restore"
     };
     let update = call.app.tracking.update_run(&run, change);
-    call.audited(action, &run, &[], update.err_into::<Failure>())
+    call.audited(action, &run, &[], update.err_into::<MlflowError>())
         .await?;
-    Ok(answer(json!({})))
+    Ok(respond(json!({})))
 }
 
 /// POST runs/delete.
-pub async fn delete(Ask(call, run): Ask<ById>) -> Result<Json<Value>, Failure> {
+pub async fn delete(Args(call, run): Args<RunRef>) -> Result<Json<Value>, MlflowError> {
     set_deleted(&call, &run, true).await
 }
 
 /// POST runs/restore.
-pub async fn restore(Ask(call, run): Ask<ById>) -> Result<Json<Value>, Failure> {
+pub async fn restore(Args(call, run): Args<RunRef>) -> Result<Json<Value>, MlflowError> {
     set_deleted(&call, &run, false).await
 }
 
 /// A metric of a run.
 #[derive(Deserialize)]
-pub struct History {
+pub struct HistoryQuery {
     #[serde(flatten)]
-    run: ById,
+    run: RunRef,
     metric_key: String,
     #[serde(flatten)]
     page: Page,
 }
 
 /// GET metrics/get-history.
-pub async fn history(Ask(call, wanted): Ask<History>) -> Result<Json<Value>, Failure> {
-    let run = find(&call, wanted.run.id()?).await?.run;
-    let key = &wanted.metric_key;
-    let limit = wanted.page.limit(LARGEST_HISTORY, LARGEST_HISTORY)?;
-    let skip = wanted.page.skip()?;
+pub async fn history(Args(call, args): Args<HistoryQuery>) -> Result<Json<Value>, MlflowError> {
+    let run = find(&call, args.run.id()?).await?.run;
+    let key = &args.metric_key;
+    let limit = args.page.limit(MAX_HISTORY_POINTS, MAX_HISTORY_POINTS)?;
+    let skip = args.page.offset()?;
     let (points, total) = call
         .app
         .tracking
         .points(&run, key, skip as u64, limit)
         .await?;
-    let behind = skip + points.len();
-    let next = ((behind as u64) < total && !points.is_empty()).then(|| behind.to_string());
+    let end = skip + points.len();
+    let next = ((end as u64) < total && !points.is_empty()).then(|| end.to_string());
     let points = points.iter().map(|point| {
         json!({
             "key": key,
@@ -532,7 +544,7 @@ pub async fn history(Ask(call, wanted): Ask<History>) -> Result<Json<Value>, Fai
         })
     });
     let points: Vec<Value> = points.collect();
-    Ok(answer(
+    Ok(respond(
         json!({ "metrics": points, "next_page_token": next }),
     ))
 }

@@ -8,26 +8,26 @@ use std::collections::BTreeMap;
 
 /// Joins each append to the newest before it to the same peer, where the log goes on from one to the other
 /// and both together hold no more than so many bytes of entries.
-pub(crate) fn join_appends(messages: Vec<Message>, most_bytes: u64) -> Vec<Message> {
-    let mut joined: Vec<Message> = Vec::new();
+pub(crate) fn merge_appends(messages: Vec<Message>, max_bytes: u64) -> Vec<Message> {
+    let mut merged: Vec<Message> = Vec::new();
     // Of each peer: where its newest message stands, and the bytes in it.
     let mut newest: BTreeMap<u64, (usize, u64)> = BTreeMap::new();
     for mut message in messages {
         let bytes = entry_bytes(&message);
-        if let Some((position, held)) = newest.get_mut(&message.to)
-            && goes_on(&joined[*position], &message)
-            && *held + bytes <= most_bytes
+        if let Some((position, size)) = newest.get_mut(&message.to)
+            && is_contiguous(&merged[*position], &message)
+            && *size + bytes <= max_bytes
         {
-            let earlier = &mut joined[*position];
+            let earlier = &mut merged[*position];
             earlier.mut_entries().extend(message.take_entries());
             earlier.commit = earlier.commit.max(message.commit);
-            *held += bytes;
+            *size += bytes;
             continue;
         }
-        newest.insert(message.to, (joined.len(), bytes));
-        joined.push(message);
+        newest.insert(message.to, (merged.len(), bytes));
+        merged.push(message);
     }
-    joined
+    merged
 }
 
 fn entry_bytes(message: &Message) -> u64 {
@@ -36,7 +36,7 @@ fn entry_bytes(message: &Message) -> u64 {
 }
 
 /// Whether an append begins where an earlier one ends.
-fn goes_on(earlier: &Message, later: &Message) -> bool {
+fn is_contiguous(earlier: &Message, later: &Message) -> bool {
     let is_append = |message: &Message| message.get_msg_type() == MessageType::MsgAppend;
     let end = earlier
         .get_entries()
@@ -81,8 +81,8 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_on_from_one_append_to_the_next_is_said_once() {
-        let said = vec![
+    fn merges_contiguous_appends_per_peer() {
+        let messages = vec![
             append(2, 5, 6, 3),
             append(3, 5, 6, 3),
             append(2, 6, 7, 3),
@@ -90,26 +90,26 @@ mod tests {
             append(2, 7, 7, 5),
         ];
         assert_eq!(
-            join_appends(said, 1 << 20),
+            merge_appends(messages, 1 << 20),
             [append(2, 5, 7, 5), append(3, 5, 7, 3)]
         );
     }
 
     #[test]
-    fn what_does_not_follow_or_grows_too_large_or_has_another_message_between_stays_apart() {
-        let of_another_term = || {
+    fn does_not_merge_noncontiguous_oversized_or_interleaved_appends() {
+        let other_term = || {
             let mut message = append(2, 6, 7, 3);
             message.log_term = 1;
             message
         };
-        for said in [
+        for messages in [
             vec![append(2, 5, 6, 3), append(2, 7, 8, 3)],
             vec![append(2, 5, 6, 3), append(2, 5, 6, 3)],
-            vec![append(2, 5, 6, 3), of_another_term()],
+            vec![append(2, 5, 6, 3), other_term()],
             vec![append(2, 5, 8, 3), append(2, 8, 9, 3)],
             vec![append(2, 5, 6, 3), heartbeat(2), append(2, 6, 7, 3)],
         ] {
-            assert_eq!(join_appends(said.clone(), 3 * BYTES as u64), said);
+            assert_eq!(merge_appends(messages.clone(), 3 * BYTES as u64), messages);
         }
     }
 }

@@ -14,7 +14,7 @@ pub const ENTRY_VERSION: u8 = 1;
 pub const SNAPSHOT_VERSION: u8 = 1;
 
 /// Longest metadata that a snapshot may announce: a membership of thousands fits in it.
-const METADATA_BYTES_MAX: u32 = 64 * 1024;
+const MAX_METADATA_BYTES: u32 = 64 * 1024;
 
 /// Why bytes could not be turned into an entry or a snapshot, or the other way about.
 #[derive(Debug, thiserror::Error)]
@@ -97,9 +97,9 @@ pub fn write_snapshot(
         .write_to_bytes()
         .map_err(|error| CodecError::Metadata(error.to_string()))?;
     let length = u32::try_from(metadata.len()).unwrap_or(u32::MAX);
-    if length > METADATA_BYTES_MAX {
+    if length > MAX_METADATA_BYTES {
         return Err(CodecError::Metadata(format!(
-            "{length} bytes, at most {METADATA_BYTES_MAX}"
+            "{length} bytes, at most {MAX_METADATA_BYTES}"
         )));
     }
     writer.write_all(&[SNAPSHOT_VERSION])?;
@@ -128,9 +128,9 @@ pub fn read_snapshot(mut reader: impl Read) -> Result<(SnapshotMetadata, State),
     let mut length = [0; 4];
     reader.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length);
-    if length > METADATA_BYTES_MAX {
+    if length > MAX_METADATA_BYTES {
         return Err(CodecError::Metadata(format!(
-            "{length} bytes announced, at most {METADATA_BYTES_MAX}"
+            "{length} bytes announced, at most {MAX_METADATA_BYTES}"
         )));
     }
     let mut metadata = vec![0; length as usize];

@@ -15,13 +15,13 @@ pub fn write_quorum(coordinators: usize) -> usize {
 
 /// Where the files are, as one coordinator sees it.
 #[derive(Debug, Clone, Default)]
-pub struct Survey {
+pub struct FileLocations {
     members: BTreeSet<u64>,
     stored: BTreeMap<u64, BTreeSet<FileId>>,
     files: BTreeSet<FileId>,
 }
 
-/// A summary of a [`Survey`]. Only copies on coordinators that responded count.
+/// A summary of a [`FileLocations`]. Only copies on coordinators that responded count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Health {
     /// All known files.
@@ -49,7 +49,7 @@ pub enum RemovalRisk {
     Unknown,
 }
 
-impl Survey {
+impl FileLocations {
     /// `stored` has the files of each member that responded. `expected` are files known to have been stored.
     pub fn new(
         members: BTreeSet<u64>,
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     /// Three members, of which the first ones respond with these files. Files 1 and 2 are expected.
-    fn survey(stored: &[&[u8]]) -> Survey {
+    fn survey(stored: &[&[u8]]) -> FileLocations {
         let ids = |files: &[u8]| {
             files
                 .iter()
@@ -163,11 +163,11 @@ mod tests {
                 .collect::<BTreeSet<_>>()
         };
         let stored = (1..).zip(stored.iter().map(|files| ids(files)));
-        Survey::new([1, 2, 3].into(), stored.collect(), ids(&[1, 2]))
+        FileLocations::new([1, 2, 3].into(), stored.collect(), ids(&[1, 2]))
     }
 
     #[test]
-    fn the_rarest_file_is_repaired_first_and_limits_fault_tolerance() {
+    fn rarest_file_is_repaired_first_and_limits_fault_tolerance() {
         let survey = survey(&[&[1, 2], &[1], &[]]);
         assert_eq!(
             survey.repairs(3),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_is_refused_only_if_it_could_lose_a_file() {
+    fn rejects_removal_only_if_it_could_lose_a_file() {
         let remove_third = |stored: &[&[u8]]| survey(stored).check_removal(3, &[1, 2]);
         assert_eq!(remove_third(&[&[1], &[2], &[1, 2]]), Ok(()));
         assert_eq!(remove_third(&[&[1], &[2]]), Ok(()));

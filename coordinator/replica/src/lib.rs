@@ -23,6 +23,6 @@ pub use codec::{
 };
 pub use membership::{GroupStatus, MemberStatus, MembershipChange, Role};
 pub use replica::{
-    AppliedEntry, Effects, Fatal, Input, Outcome, ProposalRefused, ReadToken, Replica,
-    ReplicaConfig, Restored, Token, bootstrap_metadata, joining_metadata,
+    AppliedEntry, Effects, FatalError, Input, InputError, Outcome, ReadToken, Replica,
+    ReplicaConfig, RestoredState, Token, bootstrap_metadata, joining_metadata,
 };

@@ -13,7 +13,7 @@ pub(crate) struct MemoryLog {
     compacted_term: u64,
     entries: VecDeque<Entry>,
     staged: Option<Snapshot>,
-    wanted: Cell<bool>,
+    snapshot_needed: Cell<bool>,
 }
 
 impl MemoryLog {
@@ -28,7 +28,7 @@ impl MemoryLog {
             compacted_term: snapshot.term,
             entries: entries.into(),
             staged: None,
-            wanted: Cell::new(false),
+            snapshot_needed: Cell::new(false),
         }
     }
 
@@ -86,8 +86,8 @@ impl MemoryLog {
     }
 
     /// Whether a member asked for a snapshot that was not there, since last asked.
-    pub(crate) fn take_wanted(&self) -> bool {
-        self.wanted.take()
+    pub(crate) fn take_snapshot_needed(&self) -> bool {
+        self.snapshot_needed.take()
     }
 
     pub(crate) fn conf_state(&self) -> &ConfState {
@@ -162,7 +162,7 @@ impl Storage for MemoryLog {
                 Ok(snapshot.clone())
             }
             _ => {
-                self.wanted.set(true);
+                self.snapshot_needed.set(true);
                 Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }

@@ -59,21 +59,26 @@ pub struct GroupStatus {
 }
 
 /// A member this near to the end of the log keeps up with it.
-const NEAR_ENTRIES: u64 = 1_000;
+const MAX_LAG_ENTRIES: u64 = 1_000;
 
 impl GroupStatus {
     /// Whether the leader hears a member that has nearly all of the log.
-    pub fn keeps_up(&self, one: &MemberStatus) -> bool {
-        one.is_heard == Some(true)
-            && one.matched_index.unwrap_or(0) + NEAR_ENTRIES >= self.last_index
+    pub fn is_caught_up(&self, member: &MemberStatus) -> bool {
+        member.is_active == Some(true)
+            && member.matched_index.unwrap_or(0) + MAX_LAG_ENTRIES >= self.last_index
     }
 
     /// Who is to lead when this leader should not: the next voter that it hears and that keeps up, in a
     /// circle, so that each has its turn if several hand over.
-    pub fn heir(&self) -> Option<u64> {
-        let could_lead =
-            |one: &&MemberStatus| one.id != self.id && one.is_voter && self.keeps_up(one);
-        let mut ids = self.members.iter().filter(could_lead).map(|one| one.id);
+    pub fn successor(&self) -> Option<u64> {
+        let is_eligible = |member: &&MemberStatus| {
+            member.id != self.id && member.is_voter && self.is_caught_up(member)
+        };
+        let mut ids = self
+            .members
+            .iter()
+            .filter(is_eligible)
+            .map(|member| member.id);
         let first = ids.next()?;
         let next = std::iter::once(first).chain(ids).find(|id| *id > self.id);
         Some(next.unwrap_or(first))
@@ -90,7 +95,7 @@ pub struct MemberStatus {
     /// What it surely holds of the log. The leader knows it of everybody, others of themselves.
     pub matched_index: Option<u64>,
     /// Whether it was heard lately: known to the leader, and to everybody while there is none.
-    pub is_heard: Option<bool>,
+    pub is_active: Option<bool>,
 }
 
 #[cfg(test)]
@@ -98,14 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lead_goes_round_among_the_voters_that_are_heard() {
-        let member = |id, is_voter, is_heard| MemberStatus {
+    fn successor_rotates_among_caught_up_voters() {
+        let member = |id, is_voter, is_active| MemberStatus {
             id,
             is_voter,
             matched_index: Some(1_990),
-            is_heard: Some(is_heard),
+            is_active: Some(is_active),
         };
-        let heir_of = |id, members: &[MemberStatus]| {
+        let successor_of = |id, members: &[MemberStatus]| {
             let status = GroupStatus {
                 id,
                 role: Role::Leader,
@@ -115,20 +120,23 @@ mod tests {
                 last_index: 2_000,
                 members: members.to_vec(),
             };
-            status.heir()
+            status.successor()
         };
         let all = [1, 2, 3].map(|id| member(id, true, true));
-        assert_eq!([1, 2, 3].map(|id| heir_of(id, &all)), [2, 3, 1].map(Some));
-        let one_is_silent = [
+        assert_eq!(
+            [1, 2, 3].map(|id| successor_of(id, &all)),
+            [2, 3, 1].map(Some)
+        );
+        let one_inactive = [
             member(1, true, true),
             member(2, true, false),
             member(3, true, true),
         ];
-        assert_eq!(heir_of(1, &one_is_silent), Some(3));
+        assert_eq!(successor_of(1, &one_inactive), Some(3));
         let mut one_lags = all.clone();
         one_lags[1].matched_index = None;
-        assert_eq!(heir_of(1, &one_lags), Some(3));
-        let newcomer = [member(1, true, true), member(2, false, true)];
-        assert_eq!(heir_of(1, &newcomer), None);
+        assert_eq!(successor_of(1, &one_lags), Some(3));
+        let with_learner = [member(1, true, true), member(2, false, true)];
+        assert_eq!(successor_of(1, &with_learner), None);
     }
 }

@@ -1,6 +1,6 @@
 //! The replica: one `RawNode`, one `State`, and who waits for which log index.
 
-use crate::batching::join_appends;
+use crate::batching::merge_appends;
 use crate::codec::{CodecError, decode_entry, encode_entry};
 use crate::log::MemoryLog;
 use crate::membership::{GroupStatus, MemberStatus, MembershipChange, Role};
@@ -23,7 +23,7 @@ pub type Token = u64;
 pub type ReadToken = u64;
 
 /// Entries that one message carries, but for one that is larger.
-const MOST_MESSAGE_BYTES: u64 = 1024 * 1024;
+const MAX_MESSAGE_BYTES: u64 = 1024 * 1024;
 
 /// How a replica behaves; the same on every member but for `id`.
 #[derive(Debug, Clone)]
@@ -57,7 +57,7 @@ impl ReplicaConfig {
 }
 
 /// What the disk held.
-pub struct Restored {
+pub struct RestoredState {
     /// Term, vote, commit.
     pub hard_state: HardState,
     /// Of the snapshot that `state` is.
@@ -115,7 +115,7 @@ pub enum Input {
         change: MembershipChange,
     },
     /// Let another member lead.
-    TransferLead {
+    TransferLeader {
         /// Which.
         to: u64,
     },
@@ -125,7 +125,7 @@ pub enum Input {
     /// and there is nothing to wait for: an election begins at once. So it does if nobody leads and this
     /// member has voted for nobody: whoever sought election had less in its log. Were it wrong, it would
     /// cost an election and no more.
-    Gone(u64),
+    PeerDown(u64),
     /// Seek election now, rather than at the end of a timeout.
     Campaign,
     /// Whether a snapshot has reached a peer. Raft sends that peer nothing more before it is told.
@@ -139,7 +139,7 @@ pub enum Input {
 
 /// Why an input was not taken. The replica is as it was.
 #[derive(Debug, thiserror::Error)]
-pub enum ProposalRefused {
+pub enum InputError {
     /// Another member leads, or none.
     #[error("this member does not lead")]
     NotLeader {
@@ -151,7 +151,7 @@ pub enum ProposalRefused {
     JustElected,
     /// One change of the group at a time.
     #[error("another change of the group is under way; try again shortly")]
-    ChangeUnderWay,
+    ChangeInProgress,
     /// Too many bytes await agreement.
     #[error("more than {limit} bytes of commands await agreement; try again shortly")]
     Overloaded {
@@ -174,7 +174,7 @@ pub enum ProposalRefused {
     BadMessage(String),
     /// This member holds more than the snapshot. The leader is told so.
     #[error("the snapshot of index {index} is older than what is here")]
-    OldSnapshot {
+    StaleSnapshot {
         /// Its index.
         index: u64,
     },
@@ -186,7 +186,7 @@ pub enum ProposalRefused {
 /// The replica cannot go on: a committed entry or snapshot is unreadable. Ends the process.
 #[derive(Debug, thiserror::Error)]
 #[error("log index {index}: {source}")]
-pub struct Fatal {
+pub struct FatalError {
     /// Where.
     pub index: u64,
     /// Why.
@@ -211,9 +211,9 @@ pub struct Effects {
     /// To be sent once the above is durable.
     pub messages: Vec<Message>,
     /// A member needs a snapshot: see [`Replica::offer_snapshot`].
-    pub snapshot_wanted: bool,
+    pub snapshot_needed: bool,
     restored: Option<Box<State>>,
-    number: u64,
+    ready_number: u64,
     committed: Vec<RaftEntry>,
     reads: Vec<(ReadToken, u64)>,
 }
@@ -234,7 +234,7 @@ pub struct Outcome {
     /// Commands applied, by index.
     pub applied: Vec<AppliedEntry>,
     /// Proposals overruled by another leader's entry at the same index: surely not done.
-    pub overruled: Vec<Token>,
+    pub overwritten: Vec<Token>,
     /// Proposals whose fate this member can no longer tell, as it lost the lead.
     pub unknown: Vec<Token>,
     /// Reads that may be served once the index beside each is applied.
@@ -243,7 +243,7 @@ pub struct Outcome {
     pub restored: bool,
 }
 
-struct Pending {
+struct PendingProposal {
     index: u64,
     term: u64,
     token: Token,
@@ -257,24 +257,24 @@ pub struct Replica {
     conf_state: ConfState,
     applied_index: u64,
     applied_term: u64,
-    pending: VecDeque<Pending>,
-    led: bool,
+    pending: VecDeque<PendingProposal>,
+    was_leader: bool,
     /// The state of a snapshot that raft has taken and not handed out yet.
     received: Option<Box<State>>,
     ticks: u64,
     /// At which tick each peer was last heard. Raft's own mark is wiped at every look at the quorum, so
     /// whoever asks in step with it would never hear anybody.
-    heard: BTreeMap<u64, u64>,
+    last_seen: BTreeMap<u64, u64>,
 }
 
 impl Replica {
     /// A replica as the disk held it. Entries after the snapshot are applied through the first effects.
     pub fn new(
         config: ReplicaConfig,
-        restored: Restored,
+        restored: RestoredState,
         logger: &slog::Logger,
     ) -> Result<Self, String> {
-        let Restored {
+        let RestoredState {
             mut hard_state,
             snapshot,
             state,
@@ -305,7 +305,7 @@ impl Replica {
             min_election_tick: config.pinned_election_ticks.unwrap_or(0),
             max_election_tick: config.pinned_election_ticks.map_or(0, |ticks| ticks + 1),
             applied: snapshot.index,
-            max_size_per_msg: MOST_MESSAGE_BYTES,
+            max_size_per_msg: MAX_MESSAGE_BYTES,
             max_inflight_msgs: 256,
             // Followers hear of it with the next entries, or with a heartbeat: nobody is answered from their
             // state, and a message for it alone would double what a round costs everybody.
@@ -328,15 +328,15 @@ impl Replica {
             applied_index: snapshot.index,
             applied_term: snapshot.term,
             pending: VecDeque::new(),
-            led: false,
+            was_leader: false,
             received: None,
             ticks: 0,
-            heard: BTreeMap::new(),
+            last_seen: BTreeMap::new(),
         })
     }
 
     /// Takes one input.
-    pub fn input(&mut self, input: Input) -> Result<(), ProposalRefused> {
+    pub fn input(&mut self, input: Input) -> Result<(), InputError> {
         match input {
             Input::Tick => {
                 self.ticks += 1;
@@ -360,37 +360,37 @@ impl Replica {
                 }
                 // Raft would drop the question without a word.
                 if !self.raw.raft.commit_to_current_term() {
-                    return Err(ProposalRefused::JustElected);
+                    return Err(InputError::JustElected);
                 }
                 self.raw.read_index(token.to_le_bytes().to_vec());
                 Ok(())
             }
             Input::Message(message) => {
                 // A proposal forwarded by a peer would lose its token and its stamp.
-                let refused = match message.get_msg_type() {
+                let reason = match message.get_msg_type() {
                     MessageType::MsgPropose => "proposals are not forwarded between members",
                     MessageType::MsgSnapshot => "a snapshot comes with its state",
                     _ => return self.step(*message),
                 };
-                Err(ProposalRefused::BadMessage(refused.to_owned()))
+                Err(InputError::BadMessage(reason.to_owned()))
             }
             Input::Snapshot { message, state } => {
                 let index = message.get_snapshot().get_metadata().index;
                 if state.index() > index {
-                    return Err(ProposalRefused::BadMessage(format!(
+                    return Err(InputError::BadMessage(format!(
                         "a snapshot of index {index} with a state of index {}",
                         state.index()
                     )));
                 }
                 self.step(*message)?;
-                if self.raw.snap().map(|taken| taken.get_metadata().index) != Some(index) {
-                    return Err(ProposalRefused::OldSnapshot { index });
+                if self.raw.snap().map(|snap| snap.get_metadata().index) != Some(index) {
+                    return Err(InputError::StaleSnapshot { index });
                 }
                 self.received = Some(state);
                 Ok(())
             }
-            Input::ChangeMembership { token, change } => self.change(token, change),
-            Input::TransferLead { to } => {
+            Input::ChangeMembership { token, change } => self.propose_change(token, change),
+            Input::TransferLeader { to } => {
                 if self.role() != Role::Leader {
                     return Err(self.not_leader());
                 }
@@ -401,21 +401,22 @@ impl Replica {
                 self.raw.report_unreachable(peer);
                 Ok(())
             }
-            Input::Gone(peer) => self.elect_after(peer),
+            Input::PeerDown(peer) => self.on_peer_down(peer),
         }
     }
 
-    fn campaign(&mut self) -> Result<(), ProposalRefused> {
+    fn campaign(&mut self) -> Result<(), InputError> {
         self.raw
             .campaign()
-            .map_err(|error| ProposalRefused::Raft(error.to_string()))
+            .map_err(|error| InputError::Raft(error.to_string()))
     }
 
-    fn elect_after(&mut self, peer: u64) -> Result<(), ProposalRefused> {
+    fn on_peer_down(&mut self, peer: u64) -> Result<(), InputError> {
         let raft = &self.raw.raft;
-        let is_free = raft.leader_id == 0 && raft.vote == 0 && raft.state == StateRole::Follower;
+        let can_campaign =
+            raft.leader_id == 0 && raft.vote == 0 && raft.state == StateRole::Follower;
         // A newcomer knows of no group yet, and would win an election among nobody.
-        if is_free && raft.promotable() {
+        if can_campaign && raft.promotable() {
             // Peers are asked first whether they would vote, so that an heir who is not known here yet leads on.
             return self.campaign();
         }
@@ -429,72 +430,72 @@ impl Replica {
         message.term = self.raw.raft.term;
         self.raw
             .step(message)
-            .map_err(|error| ProposalRefused::Raft(error.to_string()))
+            .map_err(|error| InputError::Raft(error.to_string()))
     }
 
-    fn step(&mut self, message: Message) -> Result<(), ProposalRefused> {
+    fn step(&mut self, message: Message) -> Result<(), InputError> {
         let last = self.raw.store().last_index().unwrap_or(0);
-        validate(&message, self.config.id, last).map_err(ProposalRefused::BadMessage)?;
-        self.heard.insert(message.from, self.ticks);
+        validate(&message, self.config.id, last).map_err(InputError::BadMessage)?;
+        self.last_seen.insert(message.from, self.ticks);
         self.raw
             .step(message)
-            .map_err(|error| ProposalRefused::Raft(error.to_string()))
+            .map_err(|error| InputError::Raft(error.to_string()))
     }
 
-    fn change(&mut self, token: Token, change: MembershipChange) -> Result<(), ProposalRefused> {
+    fn propose_change(&mut self, token: Token, change: MembershipChange) -> Result<(), InputError> {
         if self.role() != Role::Leader {
             return Err(self.not_leader());
         }
         // Raft would turn the second of two into an entry that changes nothing.
         if self.raw.raft.has_pending_conf() {
-            return Err(ProposalRefused::ChangeUnderWay);
+            return Err(InputError::ChangeInProgress);
         }
         self.raw
             .propose_conf_change(Vec::new(), change.to_raft())
-            .map_err(|error| ProposalRefused::Raft(error.to_string()))?;
-        self.await_last(token);
+            .map_err(|error| InputError::Raft(error.to_string()))?;
+        self.track_proposal(token);
         Ok(())
     }
 
     /// Whoever asked for the newest entry is told of its outcome.
-    fn await_last(&mut self, token: Token) {
-        self.pending.push_back(Pending {
+    fn track_proposal(&mut self, token: Token) {
+        self.pending.push_back(PendingProposal {
             index: self.raw.raft.raft_log.last_index(),
             term: self.raw.raft.term,
             token,
         });
     }
 
-    fn propose(&mut self, token: Token, entry: &Entry) -> Result<(), ProposalRefused> {
+    fn propose(&mut self, token: Token, entry: &Entry) -> Result<(), InputError> {
         if self.role() != Role::Leader {
             return Err(self.not_leader());
         }
         let bytes = encode_entry(entry)?;
         if bytes.len() > self.config.max_entry_bytes {
-            return Err(ProposalRefused::TooLarge {
+            return Err(InputError::TooLarge {
                 bytes: bytes.len(),
                 limit: self.config.max_entry_bytes,
             });
         }
         match self.raw.propose(Vec::new(), bytes) {
             Ok(()) => {
-                self.await_last(token);
+                self.track_proposal(token);
                 Ok(())
             }
             // Raft says the same word for "too much uncommitted" and "leadership is on its way elsewhere".
-            Err(raft::Error::ProposalDropped) => Err(ProposalRefused::Overloaded {
+            Err(raft::Error::ProposalDropped) => Err(InputError::Overloaded {
                 limit: self.config.max_uncommitted_bytes,
             }),
-            Err(error) => Err(ProposalRefused::Raft(error.to_string())),
+            Err(error) => Err(InputError::Raft(error.to_string())),
         }
     }
 
-    fn not_leader(&self) -> ProposalRefused {
+    fn not_leader(&self) -> InputError {
         match self.role() {
-            Role::Leader => ProposalRefused::NotLeader {
+            Role::Leader => InputError::NotLeader {
                 leader: Some(self.config.id),
             },
-            Role::Follower { leader } => ProposalRefused::NotLeader { leader },
+            Role::Follower { leader } => InputError::NotLeader { leader },
         }
     }
 
@@ -518,12 +519,12 @@ impl Replica {
             hard_state: ready.hs().cloned(),
             must_sync: ready.must_sync(),
             committed: ready.take_committed_entries(),
-            number: ready.number(),
-            snapshot_wanted: self.raw.store().take_wanted(),
+            ready_number: ready.number(),
+            snapshot_needed: self.raw.store().take_snapshot_needed(),
             restored: snapshot.as_ref().and_then(|_| self.received.take()),
             snapshot,
             entries,
-            early_messages: join_appends(ready.take_messages(), MOST_MESSAGE_BYTES),
+            early_messages: merge_appends(ready.take_messages(), MAX_MESSAGE_BYTES),
             messages: ready.take_persisted_messages(),
             reads,
         };
@@ -537,15 +538,15 @@ impl Replica {
     }
 
     /// The effects are durable and their messages are on their way: apply what is agreed.
-    pub fn persisted(&mut self, effects: Effects) -> Result<Outcome, Fatal> {
-        self.raw.on_persist_ready(effects.number);
+    pub fn persisted(&mut self, effects: Effects) -> Result<Outcome, FatalError> {
+        self.raw.on_persist_ready(effects.ready_number);
         let mut outcome = Outcome {
             reads: effects.reads,
             ..Outcome::default()
         };
         if let Some(snapshot) = effects.snapshot {
             let metadata = snapshot.get_metadata();
-            let state = effects.restored.ok_or_else(|| Fatal {
+            let state = effects.restored.ok_or_else(|| FatalError {
                 index: metadata.index,
                 source: CodecError::Metadata("a snapshot without its state".to_owned()),
             })?;
@@ -558,24 +559,28 @@ impl Replica {
             outcome.restored = true;
         }
         self.apply(effects.committed, &mut outcome)?;
-        let leads = self.role() == Role::Leader;
-        if self.led && !leads {
+        let is_leader = self.role() == Role::Leader;
+        if self.was_leader && !is_leader {
             outcome
                 .unknown
                 .extend(self.pending.drain(..).map(|pending| pending.token));
         }
-        self.led = leads;
+        self.was_leader = is_leader;
         Ok(outcome)
     }
 
-    fn apply(&mut self, committed: Vec<RaftEntry>, outcome: &mut Outcome) -> Result<(), Fatal> {
+    fn apply(
+        &mut self,
+        committed: Vec<RaftEntry>,
+        outcome: &mut Outcome,
+    ) -> Result<(), FatalError> {
         let Some(last) = committed.last().map(|entry| entry.index) else {
             return Ok(());
         };
         // Decoded before the lock is taken, which readers share.
         let mut decoded = Vec::with_capacity(committed.len());
         for entry in committed {
-            let fatal = |source| Fatal {
+            let fatal = |source| FatalError {
                 index: entry.index,
                 source,
             };
@@ -613,7 +618,7 @@ impl Replica {
                 if pending.index == index && pending.term == term {
                     token = Some(pending.token);
                 } else {
-                    outcome.overruled.push(pending.token);
+                    outcome.overwritten.push(pending.token);
                 }
             }
             // Of an entry of raft's own nothing happens in the state, but somebody may wait for it.
@@ -697,14 +702,14 @@ impl Replica {
             Role::Leader => Some(self.raw.raft.prs().get(id)?.matched),
             Role::Follower { .. } => (id == self.config.id).then_some(last_index),
         };
-        let is_heard = |id| match role {
+        let is_active = |id| match role {
             _ if id == self.config.id => Some(true),
-            Role::Leader => Some(self.was_heard(id, self.config.election_ticks)),
+            Role::Leader => Some(self.seen_within(id, self.config.election_ticks)),
             // Only the leader writes to followers.
             Role::Follower { leader: Some(_) } => None,
             // It asks for votes after up to two election timeouts, and whoever is there answers.
             Role::Follower { leader: None } => {
-                Some(self.was_heard(id, 2 * self.config.election_ticks))
+                Some(self.seen_within(id, 2 * self.config.election_ticks))
             }
         };
         let conf_state = &self.conf_state;
@@ -716,7 +721,7 @@ impl Replica {
                 id,
                 is_voter,
                 matched_index: matched_index(id),
-                is_heard: is_heard(id),
+                is_active: is_active(id),
             })
             .collect();
         members.sort_by_key(|member| member.id);
@@ -731,9 +736,9 @@ impl Replica {
         }
     }
 
-    fn was_heard(&self, peer: u64, within_ticks: usize) -> bool {
-        let heard = self.heard.get(&peer);
-        heard.is_some_and(|at| self.ticks - at <= within_ticks as u64)
+    fn seen_within(&self, peer: u64, within_ticks: usize) -> bool {
+        let last_seen = self.last_seen.get(&peer);
+        last_seen.is_some_and(|at| self.ticks - at <= within_ticks as u64)
     }
 
     /// Current term.

@@ -11,7 +11,7 @@
 use coordinator_core::access::Token;
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
 use coordinator_core::cluster::{JoinToken, Joiner};
-use coordinator_core::commands::{self, Command, DeviceUse, Entry, IdleStretch, ParentChange};
+use coordinator_core::commands::{self, Command, DeviceUse, Entry, IdleInterval, ParentChange};
 use coordinator_core::placement::Preemption;
 use coordinator_core::runs::EndKind;
 use coordinator_core::state::State;
@@ -20,7 +20,7 @@ use coordinator_replica::{
     bootstrap_metadata, decode_entry, encode_entry, encode_snapshot, read_snapshot,
 };
 use coordinator_scheduler::{decisions, plan};
-use platform_spec::{MemberPhase, Role, UserName};
+use platform_spec::{RankPhase, Role, UserName};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -153,11 +153,11 @@ fn runs(world: &mut World) {
     // One that borrows gives way to one whose quota it uses.
     let borrower = world.submit(gpus(4));
     world.place_on(borrower, &[("a", &[0, 1, 2, 3])]);
-    world.report(borrower, 0, MemberPhase::Running);
+    world.report(borrower, 0, RankPhase::Running);
     let uses = vec![DeviceUse {
         run: borrower,
         attempt: 1,
-        idle: Some(IdleStretch {
+        idle: Some(IdleInterval {
             since_us: world.now_us,
             until_us: world.now_us + 1,
         }),
@@ -170,18 +170,18 @@ fn runs(world: &mut World) {
     }));
     let other = world.submit(gpus(4));
     world.place_on(other, &[("b", &[0, 1, 2, 3])]);
-    let claimant = world.submit_for("nlp", gpus(4));
+    let preemptor = world.submit_for("nlp", gpus(4));
     let preemptions = vec![Preemption {
         run: borrower,
         attempt: 1,
-        claimant,
+        claimant: preemptor,
         moves_to: None,
     }];
     world.accept(Command::Preempt(commands::Preempt { preemptions }));
     world.now_us += 3_600_000_000;
     world.end(borrower, 0, EndKind::Stopped);
-    let made = plan(&world.state, world.now_us);
-    let decisions = decisions::of_plan(&world.state, world.now_us, &made, "0.1.0");
+    let schedule = plan(&world.state, world.now_us);
+    let decisions = decisions::from_plan(&world.state, world.now_us, &schedule, "0.1.0");
     world.accept(Command::KeepDecisions(commands::KeepDecisions {
         decisions,
     }));
@@ -237,10 +237,10 @@ fn replay(entries: &[Entry]) -> State {
 fn read_log(bytes: &[u8]) -> Vec<Entry> {
     let mut entries = Vec::new();
     let mut rest = bytes;
-    while let Some((length, behind)) = rest.split_first_chunk() {
-        let (entry, behind) = behind.split_at(u32::from_le_bytes(*length) as usize);
+    while let Some((length, tail)) = rest.split_first_chunk() {
+        let (entry, tail) = tail.split_at(u32::from_le_bytes(*length) as usize);
         entries.push(decode_entry(entry).expect("an entry of a release"));
-        rest = behind;
+        rest = tail;
     }
     entries
 }
@@ -262,7 +262,7 @@ fn write_release(log: &Path) {
 }
 
 #[test]
-fn the_log_and_the_snapshot_of_every_release_are_read_and_say_the_same() {
+fn released_logs_replay_to_released_snapshots() {
     if std::env::var_os("PLATFORM_WRITE_RELEASE").is_some() {
         write_release(&folder().join(concat!(env!("CARGO_PKG_VERSION"), ".log")));
     }
@@ -276,8 +276,8 @@ fn the_log_and_the_snapshot_of_every_release_are_read_and_say_the_same() {
     for log in logs {
         let release = log.display();
         let entries = read_log(&fs::read(&log).unwrap());
-        let known: BTreeSet<&str> = entries.iter().map(|entry| entry.command.action()).collect();
-        assert!(known.len() >= COMMANDS, "{release} knows {known:?}");
+        let actions: BTreeSet<&str> = entries.iter().map(|entry| entry.command.action()).collect();
+        assert!(actions.len() >= COMMANDS, "{release} knows {actions:?}");
         let snapshot = fs::read(log.with_extension("snapshot")).unwrap();
         let (metadata, state) = read_snapshot(snapshot.as_slice()).unwrap();
         assert_eq!(metadata.index, entries.len() as u64, "{release}");

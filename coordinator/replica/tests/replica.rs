@@ -5,7 +5,7 @@ use coordinator_core::commands;
 use coordinator_core::commands::{Command, Entry};
 use coordinator_core::state::State;
 use coordinator_replica::{
-    Effects, Input, MembershipChange, Outcome, ProposalRefused, Replica, ReplicaConfig, Restored,
+    Effects, Input, InputError, MembershipChange, Outcome, Replica, ReplicaConfig, RestoredState,
     Role, bootstrap_metadata, decode_entry, encode_entry, encode_snapshot, joining_metadata,
     read_snapshot,
 };
@@ -30,14 +30,14 @@ fn entry(number: u64) -> Entry {
     }
 }
 
-fn fresh(id: u64, voters: &[u64]) -> Replica {
-    begin(id, bootstrap_metadata(voters))
+fn bootstrap(id: u64, voters: &[u64]) -> Replica {
+    start_replica(id, bootstrap_metadata(voters))
 }
 
-fn begin(id: u64, snapshot: SnapshotMetadata) -> Replica {
+fn start_replica(id: u64, snapshot: SnapshotMetadata) -> Replica {
     let mut config = ReplicaConfig::new(id);
     config.pinned_election_ticks = Some(10 + id as usize);
-    let restored = Restored {
+    let restored = RestoredState {
         hard_state: HardState::default(),
         snapshot,
         state: State::default(),
@@ -57,14 +57,14 @@ fn pump(replica: &mut Replica) -> (Vec<Message>, Vec<Outcome>) {
     while let Some(mut effects) = replica.effects() {
         messages.append(&mut effects.early_messages);
         messages.append(&mut effects.messages);
-        offer_if_wanted(replica, &effects);
+        offer_snapshot_if_needed(replica, &effects);
         outcomes.push(replica.persisted(effects).expect("applies"));
     }
     (messages, outcomes)
 }
 
-fn offer_if_wanted(replica: &mut Replica, effects: &Effects) {
-    if !effects.snapshot_wanted {
+fn offer_snapshot_if_needed(replica: &mut Replica, effects: &Effects) {
+    if !effects.snapshot_needed {
         return;
     }
     let metadata = replica.snapshot_metadata();
@@ -93,16 +93,16 @@ fn deliver(replica: &mut Replica, message: Message) {
 /// Delivers messages among the members for which `up` holds, until silence.
 fn settle(replicas: &mut [Replica], up: impl Fn(u64) -> bool) {
     loop {
-        let mut flying = Vec::new();
+        let mut in_flight = Vec::new();
         for (id, replica) in (1..).zip(replicas.iter_mut()) {
             if up(id) {
-                flying.extend(pump(replica).0);
+                in_flight.extend(pump(replica).0);
             }
         }
-        if flying.is_empty() {
+        if in_flight.is_empty() {
             return;
         }
-        for message in flying {
+        for message in in_flight {
             if up(message.to) && up(message.from) {
                 deliver(&mut replicas[message.to as usize - 1], message);
             }
@@ -122,8 +122,8 @@ fn tick(replicas: &mut [Replica], times: usize, up: impl Fn(u64) -> bool + Copy)
 }
 
 #[test]
-fn a_lone_member_elects_itself_without_waiting_and_answers_proposals_in_order() {
-    let mut replica = fresh(1, &[1]);
+fn sole_voter_elects_itself_and_applies_proposals_in_order() {
+    let mut replica = bootstrap(1, &[1]);
     assert!(replica.is_sole_voter());
     replica.input(Input::Campaign).expect("campaigns");
     pump(&mut replica);
@@ -159,8 +159,8 @@ fn a_lone_member_elects_itself_without_waiting_and_answers_proposals_in_order() 
 }
 
 #[test]
-fn three_members_agree_and_one_far_behind_catches_up_by_a_snapshot() {
-    let mut replicas: Vec<_> = (1..=3).map(|id| fresh(id, &[1, 2, 3])).collect();
+fn lagging_member_catches_up_from_snapshot() {
+    let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
     assert_eq!(
         replicas[0].role(),
@@ -190,8 +190,8 @@ fn three_members_agree_and_one_far_behind_catches_up_by_a_snapshot() {
 }
 
 #[test]
-fn a_member_that_has_only_just_got_a_snapshot_may_seek_election() {
-    let mut replicas: Vec<_> = (1..=3).map(|id| fresh(id, &[1, 2, 3])).collect();
+fn member_can_campaign_right_after_installing_snapshot() {
+    let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |id| id != 3);
     for number in 0..50 {
         let entry = Box::new(entry(number));
@@ -214,8 +214,8 @@ fn a_member_that_has_only_just_got_a_snapshot_may_seek_election() {
 }
 
 #[test]
-fn a_leader_cut_off_says_unknown_and_its_uncommitted_proposal_is_never_applied() {
-    let mut replicas: Vec<_> = (1..=3).map(|id| fresh(id, &[1, 2, 3])).collect();
+fn partitioned_leader_reports_unknown_and_drops_uncommitted_proposal() {
+    let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
     replicas[0]
         .input(Input::Propose {
@@ -236,11 +236,11 @@ fn a_leader_cut_off_says_unknown_and_its_uncommitted_proposal_is_never_applied()
     }
     assert_eq!(unknown, [7]);
     assert!(matches!(replicas[0].role(), Role::Follower { .. }));
-    let refused = replicas[0].input(Input::Propose {
+    let result = replicas[0].input(Input::Propose {
         token: 8,
         entry: Box::new(entry(8)),
     });
-    assert!(matches!(refused, Err(ProposalRefused::NotLeader { .. })));
+    assert!(matches!(result, Err(InputError::NotLeader { .. })));
 
     tick(&mut replicas, 40, |id| id != 1);
     let leader = replicas
@@ -263,7 +263,7 @@ fn a_leader_cut_off_says_unknown_and_its_uncommitted_proposal_is_never_applied()
     }
 }
 
-fn propose(replica: &mut Replica, number: u64) -> Result<(), ProposalRefused> {
+fn propose(replica: &mut Replica, number: u64) -> Result<(), InputError> {
     let entry = Box::new(entry(number));
     replica.input(Input::Propose {
         token: number,
@@ -280,8 +280,8 @@ fn change(replicas: &mut [Replica], change: MembershipChange) {
 }
 
 #[test]
-fn a_newcomer_gets_a_snapshot_then_the_log_votes_when_promoted_and_is_let_go() {
-    let mut replicas = vec![fresh(1, &[1]), begin(2, joining_metadata())];
+fn member_can_be_added_promoted_and_removed() {
+    let mut replicas = vec![bootstrap(1, &[1]), start_replica(2, joining_metadata())];
     replicas[0].input(Input::Campaign).expect("campaigns");
     settle(&mut replicas, |_| true);
     propose(&mut replicas[0], 1).expect("leads");
@@ -292,20 +292,20 @@ fn a_newcomer_gets_a_snapshot_then_the_log_votes_when_promoted_and_is_let_go() {
     tick(&mut replicas, 2, |_| true);
     assert_eq!(replicas[1].state().digest(), replicas[0].state().digest());
     let status = replicas[0].status();
-    let newcomer = &status.members[1];
-    assert_eq!((newcomer.id, newcomer.is_voter), (2, false));
-    assert_eq!(newcomer.matched_index, Some(status.last_index));
+    let learner = &status.members[1];
+    assert_eq!((learner.id, learner.is_voter), (2, false));
+    assert_eq!(learner.matched_index, Some(status.last_index));
     assert!(replicas[0].is_sole_voter());
 
     change(&mut replicas, MembershipChange::Promote(2));
     assert!(!replicas[0].is_sole_voter());
     replicas[0]
-        .input(Input::TransferLead { to: 2 })
+        .input(Input::TransferLeader { to: 2 })
         .expect("leads");
     settle(&mut replicas, |_| true);
     assert_eq!(replicas[1].role(), Role::Leader);
     replicas[1]
-        .input(Input::TransferLead { to: 1 })
+        .input(Input::TransferLeader { to: 1 })
         .expect("leads");
     settle(&mut replicas, |_| true);
     change(&mut replicas, MembershipChange::Remove(2));
@@ -314,113 +314,117 @@ fn a_newcomer_gets_a_snapshot_then_the_log_votes_when_promoted_and_is_let_go() {
 }
 
 #[test]
-fn a_peer_that_answers_is_heard_whenever_one_asks() {
-    let mut replicas: Vec<_> = (1..=3).map(|id| fresh(id, &[1, 2, 3])).collect();
+fn responsive_peer_is_reported_active_at_every_tick() {
+    let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
-    let heard = |replicas: &[Replica]| -> Vec<Option<bool>> {
+    let active = |replicas: &[Replica]| -> Vec<Option<bool>> {
         let members = replicas[0].status().members;
-        members.iter().map(|member| member.is_heard).collect()
+        members.iter().map(|member| member.is_active).collect()
     };
     for _ in 0..40 {
         tick(&mut replicas, 1, |_| true);
-        assert_eq!(heard(&replicas), [Some(true); 3]);
+        assert_eq!(active(&replicas), [Some(true); 3]);
     }
     tick(&mut replicas, 15, |id| id != 3);
-    assert_eq!(heard(&replicas), [Some(true), Some(true), Some(false)]);
+    assert_eq!(active(&replicas), [Some(true), Some(true), Some(false)]);
 }
 
 #[test]
-fn without_a_majority_those_that_are_left_know_of_each_other_and_of_nobody_else() {
-    let mut replicas: Vec<_> = (1..=5).map(|id| fresh(id, &[1, 2, 3, 4, 5])).collect();
+fn minority_reports_only_reachable_members_as_active() {
+    let mut replicas: Vec<_> = (1..=5).map(|id| bootstrap(id, &[1, 2, 3, 4, 5])).collect();
     tick(&mut replicas, 15, |_| true);
     tick(&mut replicas, 60, |id| id <= 2);
     for _ in 0..40 {
         tick(&mut replicas, 1, |id| id <= 2);
-        for left in &replicas[..2] {
-            assert_eq!(left.role(), Role::Follower { leader: None });
-            let heard = left.status().members.into_iter().map(|one| one.is_heard);
-            let heard: Vec<_> = heard.collect();
-            assert_eq!(heard, [true, true, false, false, false].map(Some));
+        for survivor in &replicas[..2] {
+            assert_eq!(survivor.role(), Role::Follower { leader: None });
+            let active = survivor
+                .status()
+                .members
+                .into_iter()
+                .map(|one| one.is_active);
+            let active: Vec<_> = active.collect();
+            assert_eq!(active, [true, true, false, false, false].map(Some));
         }
     }
 }
 
 #[test]
-fn a_leader_whose_process_has_ended_is_followed_by_another_without_a_timeout() {
-    let mut replicas: Vec<_> = (1..=3).map(|id| fresh(id, &[1, 2, 3])).collect();
+fn leader_exit_triggers_immediate_election() {
+    let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
     assert_eq!(replicas[0].role(), Role::Leader);
     let term = replicas[0].term();
     // One that does not lead is no reason for an election.
-    replicas[1].input(Input::Gone(3)).expect("takes it");
+    replicas[1].input(Input::PeerDown(3)).expect("takes it");
     settle(&mut replicas, |_| true);
     assert_eq!(replicas[1].term(), term);
-    replicas[1].input(Input::Gone(1)).expect("takes it");
+    replicas[1].input(Input::PeerDown(1)).expect("takes it");
     settle(&mut replicas, |id| id != 1);
     assert_eq!(replicas[1].role(), Role::Leader);
 }
 
 #[test]
-fn a_member_that_refused_its_vote_seeks_election_without_a_timeout_when_the_leader_has_ended() {
-    let mut replicas: Vec<_> = (1..=3).map(|id| fresh(id, &[1, 2, 3])).collect();
+fn up_to_date_member_campaigns_after_rejecting_stale_candidate() {
+    let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
     // The last word of the leader reaches the third alone.
     propose(&mut replicas[0], 1).expect("leads");
     settle(&mut replicas, |id| id != 2);
-    replicas[1].input(Input::Gone(1)).expect("takes it");
+    replicas[1].input(Input::PeerDown(1)).expect("takes it");
     settle(&mut replicas, |id| id != 1);
     assert_ne!(replicas[1].role(), Role::Leader, "it lacks an entry");
-    replicas[2].input(Input::Gone(1)).expect("takes it");
+    replicas[2].input(Input::PeerDown(1)).expect("takes it");
     settle(&mut replicas, |id| id != 1);
     assert_eq!(replicas[2].role(), Role::Leader);
 }
 
 #[test]
-fn a_newcomer_that_knows_no_group_leads_none() {
-    let mut newcomer = begin(2, joining_metadata());
-    newcomer.input(Input::Gone(1)).expect("takes it");
-    assert_ne!(newcomer.role(), Role::Leader);
+fn joining_member_does_not_elect_itself() {
+    let mut learner = start_replica(2, joining_metadata());
+    learner.input(Input::PeerDown(1)).expect("takes it");
+    assert_ne!(learner.role(), Role::Leader);
 }
 
 #[test]
-fn a_second_change_of_the_group_is_refused_while_the_first_is_under_way() {
-    let mut replicas = vec![fresh(1, &[1]), begin(2, joining_metadata())];
+fn rejects_concurrent_membership_change() {
+    let mut replicas = vec![bootstrap(1, &[1]), start_replica(2, joining_metadata())];
     replicas[0].input(Input::Campaign).expect("campaigns");
     settle(&mut replicas, |_| true);
-    let mut ask = |token, change| replicas[0].input(Input::ChangeMembership { token, change });
-    ask(1, MembershipChange::Add(2)).expect("the first");
-    let second = ask(2, MembershipChange::Add(3));
-    assert!(matches!(second, Err(ProposalRefused::ChangeUnderWay)));
+    let mut request = |token, change| replicas[0].input(Input::ChangeMembership { token, change });
+    request(1, MembershipChange::Add(2)).expect("the first");
+    let second = request(2, MembershipChange::Add(3));
+    assert!(matches!(second, Err(InputError::ChangeInProgress)));
 }
 
 #[test]
-fn malformed_messages_of_a_peer_are_refused_and_not_fatal() {
-    let mut replica = fresh(1, &[1, 2, 3]);
+fn rejects_malformed_peer_messages_without_panicking() {
+    let mut replica = bootstrap(1, &[1, 2, 3]);
     let message = |kind| {
         let mut message = Message::default();
         message.set_msg_type(kind);
         (message.from, message.to, message.term) = (2, 1, 5);
         message
     };
-    let mut beyond = message(MessageType::MsgHeartbeat);
-    beyond.commit = 1_000_000;
+    let mut bad_commit = message(MessageType::MsgHeartbeat);
+    bad_commit.commit = 1_000_000;
     let mut gap = message(MessageType::MsgAppend);
     let mut late = raft::eraftpb::Entry::default();
     (late.index, late.term) = (9, 5);
     gap.entries.push(late);
-    let mut elsewhere = message(MessageType::MsgAppend);
-    elsewhere.to = 3;
+    let mut misrouted = message(MessageType::MsgAppend);
+    misrouted.to = 3;
     for bad in [
-        beyond,
+        bad_commit,
         gap,
-        elsewhere,
+        misrouted,
         message(MessageType::MsgHup),
         message(MessageType::MsgSnapshot),
         message(MessageType::MsgPropose),
         message(MessageType::MsgReadIndex),
     ] {
-        let refused = replica.input(Input::Message(Box::new(bad)));
-        assert!(matches!(refused, Err(ProposalRefused::BadMessage(_))));
+        let result = replica.input(Input::Message(Box::new(bad)));
+        assert!(matches!(result, Err(InputError::BadMessage(_))));
     }
 }
 
@@ -428,7 +432,7 @@ fn malformed_messages_of_a_peer_are_refused_and_not_fatal() {
 const GOLDEN_ENTRY: &str = "0184a87374616d705f757301a56163746f72a8757365723a616e61af6964656d706f74656e63795f6b6579a56b65792d31a7636f6d6d616e6481ad6372656174655f74656e616e7481a674656e616e74a27431";
 
 #[test]
-fn the_bytes_of_a_log_entry_are_as_version_1_wrote_them() {
+fn entry_encoding_matches_version_1_golden_bytes() {
     let bytes = encode_entry(&entry(1)).expect("encodes");
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, GOLDEN_ENTRY);
@@ -436,7 +440,7 @@ fn the_bytes_of_a_log_entry_are_as_version_1_wrote_them() {
 }
 
 #[test]
-fn unknown_versions_are_refused_by_number() {
+fn rejects_unknown_format_versions() {
     let mut bytes = encode_entry(&entry(1)).expect("encodes");
     bytes[0] = 9;
     let error = decode_entry(&bytes).expect_err("refused").to_string();
@@ -458,7 +462,7 @@ proptest! {
 
     /// I11: snapshot + tail = replay.
     #[test]
-    fn a_snapshot_and_its_tail_are_the_whole_replay(numbers in prop::collection::vec(0u64..40, 1..60), cut in 0usize..60) {
+    fn snapshot_plus_log_tail_equals_full_replay(numbers in prop::collection::vec(0u64..40, 1..60), cut in 0usize..60) {
         let mut whole = State::default();
         let mut resumed = State::default();
         for (position, number) in numbers.iter().enumerate() {

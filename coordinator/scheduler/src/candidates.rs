@@ -6,33 +6,33 @@ use crate::fit::fits_without;
 use coordinator_core::nodes::Node;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{MemberDemand, NodeName, PoolName, TenantName};
+use platform_spec::{NodeName, PoolName, RankDemand, TenantName};
 use std::collections::BTreeSet;
 
 /// Every node that could come to hold one more member of this demand, if none but runs of these tenants
 /// were stopped for it. Some of them will not.
-pub fn nodes_to_ask<'a>(
+pub fn candidate_nodes<'a>(
     state: &'a State,
     pool: &'a PoolName,
-    demand: &MemberDemand,
-    may_take_from: impl Fn(&TenantName) -> bool,
+    demand: &RankDemand,
+    can_preempt: impl Fn(&TenantName) -> bool,
 ) -> BTreeSet<&'a NodeName> {
-    let takeable = state
-        .stoppable(pool)
+    let preemptible = state
+        .preemptible_runs(pool)
         .into_iter()
         .flatten()
-        .filter(|(tenant, _)| may_take_from(tenant))
+        .filter(|(tenant, _)| can_preempt(tenant))
         .flat_map(|(_, runs)| runs)
         .filter_map(|(_, run)| state.runs().get(run));
-    let roomy = nodes_with_room_soon(state, pool, demand);
-    roomy.chain(takeable.flat_map(nodes_of)).collect()
+    let with_room = nodes_with_room_soon(state, pool, demand);
+    with_room.chain(preemptible.flat_map(nodes_of)).collect()
 }
 
 /// Every node that could come to hold one more member if nobody else were stopped, some of them twice.
 pub fn nodes_with_room_soon<'a>(
     state: &'a State,
     pool: &'a PoolName,
-    demand: &MemberDemand,
+    demand: &RankDemand,
 ) -> impl Iterator<Item = &'a NodeName> + use<'a> {
     let idle = state.nodes_with_idle(pool, demand.gpu_milli());
     idle.map(|node| &node.description.name)
@@ -44,14 +44,14 @@ pub fn nodes_of(run: &Run) -> impl Iterator<Item = &NodeName> {
     run.last_attempt()
         .into_iter()
         .flat_map(|attempt| &attempt.members)
-        .map(|member| &member.node)
+        .map(|rank| &rank.node)
 }
 
 /// Adds candidates to the runs that are gone, in their order, until a member fits the node, and only those that are needed
 /// for it. False: all of them are not enough.
-pub fn clear<'a>(
+pub fn make_room<'a>(
     node: &Node,
-    demand: &MemberDemand,
+    demand: &RankDemand,
     gone: &mut Vec<&'a Run>,
     candidates: impl IntoIterator<Item = &'a Run>,
 ) -> bool {

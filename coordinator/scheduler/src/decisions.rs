@@ -4,19 +4,19 @@
 //! A wait is told once, and again only when its reason changes, so that a queue of a week does not fill
 //! the books; a count in the reason is not a reason.
 
-use crate::explain::{Tier, explain};
+use crate::explain::{WaitKind, explain};
 use crate::plan::Plan;
 use crate::planner::plan;
 use coordinator_core::commands::Entry;
 use coordinator_core::placement::Preemption;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::{Event, State};
-use platform_spec::{Decision, GrantedMember, RunId, TenantName, Verdict};
+use platform_spec::{Decision, GrantedRank, RunId, TenantName, Verdict};
 use std::collections::BTreeMap;
 
 /// First runs that are looked at each time. Explaining one takes up to a millisecond at ten thousand
 /// nodes, under the lock that the log waits for.
-const MOST_FRONTS: usize = 16;
+const MAX_QUEUE_HEADS: usize = 16;
 
 /// The digest of what a plan proposes: equal plans, equal digests.
 pub fn digest(plan: &Plan) -> String {
@@ -27,7 +27,7 @@ pub fn digest(plan: &Plan) -> String {
 }
 
 /// What a plan on this state decides, by run, in its order.
-pub fn of_plan(state: &State, now_us: u64, plan: &Plan, version: &str) -> Vec<Decision> {
+pub fn from_plan(state: &State, now_us: u64, plan: &Plan, version: &str) -> Vec<Decision> {
     if plan.is_empty() {
         return Vec::new();
     }
@@ -49,7 +49,7 @@ pub fn of_plan(state: &State, now_us: u64, plan: &Plan, version: &str) -> Vec<De
             members: placement
                 .members
                 .iter()
-                .map(|member| GrantedMember {
+                .map(|member| GrantedRank {
                     node: member.node.clone(),
                     devices: member.devices.clone(),
                 })
@@ -73,7 +73,7 @@ fn lost_gpu_us(run: &Run, now_us: u64) -> u64 {
 }
 
 /// Whether what was decided is what the state shows after the plan was applied: a stale item is not.
-pub fn came_to_pass(state: &State, decision: &Decision) -> bool {
+pub fn was_applied(state: &State, decision: &Decision) -> bool {
     let attempt = |number: u32| state.runs().get(&decision.run?)?.attempt(number);
     match &decision.verdict {
         Verdict::Granted {
@@ -88,20 +88,20 @@ pub fn came_to_pass(state: &State, decision: &Decision) -> bool {
 
 /// Remembers what the first of each line was last told.
 #[derive(Debug, Default)]
-pub struct Fronts {
-    said: BTreeMap<RunId, String>,
+pub struct WaitTracker {
+    last_reasons: BTreeMap<RunId, String>,
 }
 
-impl Fronts {
+impl WaitTracker {
     /// Who is first of its tenant in its pool and has to wait, where the reason is new.
-    pub fn look(&mut self, state: &State, now_us: u64, version: &str) -> Vec<Decision> {
-        self.said.retain(|id, _| {
+    pub fn poll(&mut self, state: &State, now_us: u64, version: &str) -> Vec<Decision> {
+        self.last_reasons.retain(|id, _| {
             state
                 .runs()
                 .get(id)
                 .is_some_and(|run| run.phase == RunPhase::Queued)
         });
-        let fronts = state
+        let heads = state
             .queues()
             .pools()
             .flat_map(|(pool, tenants)| {
@@ -111,16 +111,16 @@ impl Fronts {
             })
             .filter_map(|id| state.runs().get(&id))
             .filter(|run| !state.is_held(run))
-            .take(MOST_FRONTS);
+            .take(MAX_QUEUE_HEADS);
         let mut decisions = Vec::new();
-        for run in fronts {
-            let verdict = waits(state, run);
+        for run in heads {
+            let verdict = wait_verdict(state, run);
             let Some(verdict) = verdict else { continue };
-            let reason = reason(&verdict);
-            if self.said.get(&run.id) == Some(&reason) {
+            let reason = reason_key(&verdict);
+            if self.last_reasons.get(&run.id) == Some(&reason) {
                 continue;
             }
-            self.said.insert(run.id, reason);
+            self.last_reasons.insert(run.id, reason);
             decisions.push(Decision {
                 index: state.index(),
                 now_us,
@@ -135,9 +135,9 @@ impl Fronts {
 }
 
 /// Why a run waits; `None` when the next plan takes it, or it does not wait.
-fn waits(state: &State, run: &Run) -> Option<Verdict> {
+fn wait_verdict(state: &State, run: &Run) -> Option<Verdict> {
     let waiting = explain(state, run);
-    (!matches!(waiting.tier, Tier::NextPlan | Tier::NotWaiting)).then(|| Verdict::Waits {
+    (!matches!(waiting.tier, WaitKind::NextPlan | WaitKind::NotWaiting)).then(|| Verdict::Waits {
         tier: waiting.tier.as_str().to_owned(),
         summary: waiting.summary,
         reasons: waiting.reasons,
@@ -145,7 +145,7 @@ fn waits(state: &State, run: &Run) -> Option<Verdict> {
 }
 
 /// What a wait says, whatever it counts.
-fn reason(verdict: &Verdict) -> String {
+fn reason_key(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Waits {
             tier,
@@ -153,7 +153,7 @@ fn reason(verdict: &Verdict) -> String {
             reasons,
         } => format!("{tier} {summary} {}", reasons.join(" "))
             .chars()
-            .filter(|letter| !letter.is_ascii_digit())
+            .filter(|ch| !ch.is_ascii_digit())
             .collect(),
         Verdict::Granted { .. } | Verdict::Preempted { .. } | Verdict::Refused { .. } => {
             String::new()
@@ -162,7 +162,7 @@ fn reason(verdict: &Verdict) -> String {
 }
 
 /// The decision that a refused submit is.
-pub fn of_refusal(
+pub fn from_rejection(
     index: u64,
     now_us: u64,
     version: &str,
@@ -189,29 +189,33 @@ pub fn of_refusal(
 /// # Errors
 ///
 /// What this program decides instead, in words.
-pub fn repeat(state: &State, next: Option<&Entry>, decision: &Decision) -> Result<(), String> {
+pub fn replay_decision(
+    state: &State,
+    next: Option<&Entry>,
+    decision: &Decision,
+) -> Result<(), String> {
     let planned = || plan(state, decision.now_us);
     match &decision.verdict {
         Verdict::Granted { plan: before, .. } | Verdict::Preempted { plan: before, .. } => {
             let plan = planned();
             let now = digest(&plan);
-            let again = of_plan(state, decision.now_us, &plan, &decision.version);
-            if now == *before && again.contains(decision) {
+            let replayed = from_plan(state, decision.now_us, &plan, &decision.version);
+            if now == *before && replayed.contains(decision) {
                 return Ok(());
             }
-            Err(about(&plan, decision.run))
+            Err(describe_outcome(&plan, decision.run))
         }
         Verdict::Waits { .. } => {
             let run = decision.run.and_then(|id| state.runs().get(&id));
-            let again = run.and_then(|run| waits(state, run));
+            let replayed = run.and_then(|run| wait_verdict(state, run));
             let plan = planned();
             let is_placed = plan
                 .placements
                 .iter()
                 .any(|placement| Some(placement.run) == decision.run);
-            match again {
-                _ if is_placed => Err(about(&plan, decision.run)),
-                Some(again) if again == decision.verdict => Ok(()),
+            match replayed {
+                _ if is_placed => Err(describe_outcome(&plan, decision.run)),
+                Some(replayed) if replayed == decision.verdict => Ok(()),
                 Some(Verdict::Waits { tier, summary, .. }) => Err(format!("{tier}: {summary}")),
                 _ => Err("it does not wait".to_owned()),
             }
@@ -222,8 +226,10 @@ pub fn repeat(state: &State, next: Option<&Entry>, decision: &Decision) -> Resul
             };
             let mut state = state.clone();
             match state.apply(decision.index + 1, next).into_iter().next() {
-                Some(Event::Rejected { refusal }) if refusal.message == *message => Ok(()),
-                Some(Event::Rejected { refusal }) => Err(refusal.message),
+                Some(Event::Rejected { refusal: rejection }) if rejection.message == *message => {
+                    Ok(())
+                }
+                Some(Event::Rejected { refusal: rejection }) => Err(rejection.message),
                 _ => Err("it is admitted".to_owned()),
             }
         }
@@ -231,7 +237,7 @@ pub fn repeat(state: &State, next: Option<&Entry>, decision: &Decision) -> Resul
 }
 
 /// What a plan says about a run.
-fn about(plan: &Plan, run: Option<RunId>) -> String {
+fn describe_outcome(plan: &Plan, run: Option<RunId>) -> String {
     let placed = plan
         .placements
         .iter()

@@ -4,26 +4,26 @@
 
 use crate::plan::Plan;
 use crate::planner::Planner;
-use coordinator_core::commands::{self, Command, Entry, MemberReport};
-use coordinator_core::runs::{EndKind, MemberEnd};
+use coordinator_core::commands::{self, Command, Entry, RankReport};
+use coordinator_core::runs::{EndKind, RankEnd};
 use coordinator_core::state::{Event, State};
-use platform_spec::{MemberKey, MemberPhase, NodeName, RunId, WorkloadSpec};
+use platform_spec::{NodeName, RankKey, RankPhase, RunId, WorkloadSpec};
 
 /// A copy of the state, best a [`State::live_copy`], and the time there.
-pub struct Trial {
+pub struct DryRun {
     state: State,
     planner: Planner,
     now_us: u64,
 }
 
-impl Clone for Trial {
+impl Clone for DryRun {
     /// The copy goes its own way: what was derived of the one is not of the other.
     fn clone(&self) -> Self {
         Self::new(self.state.clone(), self.now_us)
     }
 }
 
-impl Trial {
+impl DryRun {
     /// Begins at `now_us`, or at the state's own time if that is later.
     pub fn new(state: State, now_us: u64) -> Self {
         let now_us = now_us.max(state.time_us());
@@ -66,9 +66,9 @@ impl Trial {
     }
 
     /// Has a waiting run ask for something else, as [`State::supposing`] does.
-    pub fn supposing(self, run: RunId, spec: WorkloadSpec) -> Self {
+    pub fn with_spec(self, run: RunId, spec: WorkloadSpec) -> Self {
         Self {
-            state: self.state.supposing(run, spec),
+            state: self.state.with_run_spec(run, spec),
             ..self
         }
     }
@@ -108,15 +108,15 @@ impl Trial {
 
     /// Every member of the run's last attempt begins to work.
     pub fn start(&mut self, run: RunId) {
-        self.report(run, MemberPhase::Running, None);
+        self.report(run, RankPhase::Running, None);
     }
 
     /// Every member of the run's last attempt ends like this.
     pub fn end(&mut self, run: RunId, kind: &EndKind) {
-        self.report(run, MemberPhase::Ended, Some(kind));
+        self.report(run, RankPhase::Ended, Some(kind));
     }
 
-    fn report(&mut self, run: RunId, phase: MemberPhase, end: Option<&EndKind>) {
+    fn report(&mut self, run: RunId, phase: RankPhase, end: Option<&EndKind>) {
         let Some(attempt) = self
             .state
             .runs()
@@ -125,11 +125,11 @@ impl Trial {
         else {
             return;
         };
-        let reports: Vec<(NodeName, MemberReport)> = (0_u32..)
+        let reports: Vec<(NodeName, RankReport)> = (0_u32..)
             .zip(&attempt.members)
             .map(|(member, at)| {
-                let report = MemberReport {
-                    key: MemberKey {
+                let report = RankReport {
+                    key: RankKey {
                         run,
                         attempt: attempt.number,
                         member,
@@ -137,7 +137,7 @@ impl Trial {
                     epoch: attempt.epoch,
                     phase,
                     detail: None,
-                    end: end.map(|kind| MemberEnd {
+                    end: end.map(|kind| RankEnd {
                         kind: kind.clone(),
                         message: String::new(),
                     }),

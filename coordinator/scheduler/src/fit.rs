@@ -3,23 +3,23 @@
 use coordinator_admission::runs::{Shortfall, fits};
 use coordinator_core::nodes::{DeviceGrants, Node, fits_now};
 use coordinator_core::runs::Run;
-use platform_spec::MemberDemand;
+use platform_spec::RankDemand;
 use std::collections::BTreeMap;
 
 /// Whether the demand would fit the node if nothing else ran there, on the devices that are fit.
-pub fn fits_empty(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
-    let is_fit = |position: usize| !node.devices[position].is_withheld;
-    fits(&node.description, demand, is_fit, 0, 0)
+pub fn fits_empty(node: &Node, demand: &RankDemand) -> Result<(), Shortfall> {
+    let is_healthy = |position: usize| !node.devices[position].is_withheld;
+    fits(&node.description, demand, is_healthy, 0, 0)
 }
 
 /// Whether the demand fits beside what is granted now, once these runs have left the node.
-pub fn fits_without(node: &Node, demand: &MemberDemand, gone: &[&Run]) -> bool {
+pub fn fits_without(node: &Node, demand: &RankDemand, gone: &[&Run]) -> bool {
     let name = &node.description.name;
-    let members = gone.iter().flat_map(|run| run.live_members());
+    let ranks = gone.iter().flat_map(|run| run.live_ranks());
     let (mut cpu_milli, mut memory_mib) = (node.cpu_reserved_milli, node.memory_reserved_mib);
-    for member in members.filter(|member| member.node == *name) {
-        cpu_milli = cpu_milli.saturating_sub(member.cpu_milli);
-        memory_mib = memory_mib.saturating_sub(member.memory_mib);
+    for rank in ranks.filter(|rank| rank.node == *name) {
+        cpu_milli = cpu_milli.saturating_sub(rank.cpu_milli);
+        memory_mib = memory_mib.saturating_sub(rank.memory_mib);
     }
     let is_free = |position: usize| {
         let grants = &node.devices[position];
@@ -36,16 +36,16 @@ pub fn fits_without(node: &Node, demand: &MemberDemand, gone: &[&Run]) -> bool {
         let memory_mib = node.description.devices[position].memory_mib;
         staying.fits(
             demand.grant_on(memory_mib),
-            demand.memory_given_out(memory_mib),
+            demand.allocatable_memory(memory_mib),
         )
     };
     fits(&node.description, demand, is_free, cpu_milli, memory_mib).is_ok()
 }
 
 /// [`fits_now`] for people: says so where nothing but the driver's reserve is in the way.
-pub fn explain_now(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
+pub fn explain_now(node: &Node, demand: &RankDemand) -> Result<(), Shortfall> {
     let verdict = fits_now(node, demand);
-    let without_reserve = || MemberDemand {
+    let without_reserve = || RankDemand {
         gpu_memory_reserve_mib: 0,
         ..demand.clone()
     };

@@ -30,6 +30,6 @@ mod plan;
 mod planner;
 mod preemption;
 
-pub use dry_run::Trial;
-pub use plan::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
+pub use dry_run::DryRun;
+pub use plan::{MAX_BLOCKED_QUEUES, MAX_PLACEMENTS, Plan};
 pub use planner::{Planner, plan};

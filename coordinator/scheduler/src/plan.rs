@@ -6,11 +6,11 @@ use platform_spec::RunId;
 
 /// Placements proposed in one plan at most: one log entry stays small, and the next plan sees what
 /// became of them.
-pub const MOST_PLACEMENTS: usize = 256;
+pub const MAX_PLACEMENTS: usize = 256;
 
 /// Lines of one tenant that may find no room in one pool before the pass gives up on that tenant. Each
 /// costs a look at the pool; people ask for a few dozen different shapes.
-pub const MOST_LINES_REFUSED: usize = 256;
+pub const MAX_BLOCKED_QUEUES: usize = 256;
 
 /// Proposed changes, not yet fact.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -24,7 +24,7 @@ pub struct Plan {
     pub reservations: Vec<Reservation>,
     /// When to plan again even if nothing changes until then: a run that is left alone for its first
     /// while may be stopped from then on, and one that is held may be tried again.
-    pub again_at_us: Option<u64>,
+    pub replan_at_us: Option<u64>,
 }
 
 impl Plan {
@@ -38,8 +38,8 @@ impl Plan {
         self.placements.iter().any(|placed| placed.run == run)
     }
 
-    pub(crate) fn look_again_at(&mut self, at_us: u64) {
-        keep_earliest(&mut self.again_at_us, at_us);
+    pub(crate) fn replan_at(&mut self, at_us: u64) {
+        keep_earliest(&mut self.replan_at_us, at_us);
     }
 }
 

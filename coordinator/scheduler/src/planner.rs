@@ -10,7 +10,7 @@
 //! same, `apply` checks every item.
 
 use crate::allocation::Pass;
-use crate::backfill::Tenures;
+use crate::backfill::AvailabilityCache;
 use crate::placement::Inventory;
 use crate::plan::Plan;
 use crate::preemption::{self, Occupancy};
@@ -23,36 +23,36 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Planner {
     /// Log index of the state that was planned on last.
     index: u64,
-    pools: BTreeMap<PoolName, Kept>,
+    pools: BTreeMap<PoolName, PoolCache>,
 }
 
 /// What is kept of one pool.
-struct Kept {
-    room: Inventory,
+struct PoolCache {
+    inventory: Inventory,
     /// Who holds what of its nodes, and when they come free: it follows the state when it is asked.
-    tenures: Tenures,
+    availability: AvailabilityCache,
     /// Who may be stopped there: it follows the state when somebody claims.
     occupancy: Occupancy,
 }
 
-impl Kept {
+impl PoolCache {
     fn of(state: &State, pool: &PoolName) -> Self {
         Self {
-            room: Inventory::of(state, pool),
-            tenures: Tenures::new(pool),
+            inventory: Inventory::of(state, pool),
+            availability: AvailabilityCache::new(pool),
             occupancy: Occupancy::default(),
         }
     }
 }
 
 /// The pools in which a plan places somebody, or whose first in line it places elsewhere.
-fn pools_moved<'a>(state: &'a State, plan: &Plan) -> BTreeSet<&'a PoolName> {
+fn changed_pools<'a>(state: &'a State, plan: &Plan) -> BTreeSet<&'a PoolName> {
     let mut pools = BTreeSet::new();
     for placement in &plan.placements {
         let run = state.runs().get(&placement.run);
         pools.extend(run.and_then(|run| run.spec.pool.as_ref()));
         let node = placement.members.first();
-        let node = node.and_then(|member| state.nodes().get(&member.node));
+        let node = node.and_then(|rank| state.nodes().get(&rank.node));
         pools.extend(node.map(|node| &node.description.pool));
     }
     pools
@@ -66,15 +66,15 @@ impl Planner {
 
     /// The plan, and how often it looked for room: its cost, which tests hold down.
     pub fn plan_counted(&mut self, state: &State, now_us: u64) -> (Plan, usize) {
-        self.follow(state);
+        self.refresh_caches(state);
         let mut plan = Plan {
-            again_at_us: state.next_release_us(),
+            replan_at_us: state.next_release_us(),
             ..Plan::default()
         };
-        let mut passes = self.begin(state, now_us);
+        let mut passes = self.begin_passes(state, now_us);
         for (pool, tenants) in state.queues().pools() {
             if let Some((pass, _)) = passes.get_mut(pool) {
-                pass.place_claimants(&mut plan);
+                pass.place_preemptors(&mut plan);
                 pass.place_waiting(tenants, &mut plan);
             }
         }
@@ -83,64 +83,72 @@ impl Planner {
                 pass.place_fallbacks(tenants, &mut plan);
             }
         }
-        let moved = pools_moved(state, &plan);
-        let mut looks = 0;
+        let changed = changed_pools(state, &plan);
+        let mut searches = 0;
         for (pool, (mut pass, occupancy)) in passes {
-            looks += pass.looks();
+            searches += pass.searches();
             // Who gives way is asked of what stands: the next plan sees what this one has placed.
-            if !moved.contains(pool) {
+            if !changed.contains(pool) {
                 let before = plan.preemptions.len();
-                let waiting = (pass.refused_first(), pass.awaiting());
-                let beside = (pass.reservations(), occupancy);
-                let is_owed = preemption::propose(state, pool, waiting, beside, now_us, &mut plan);
-                if !is_owed {
-                    pass.move_others(before, &mut plan);
+                let waiting = (pass.blocked_heads(), pass.nominated());
+                let context = (pass.reservations(), occupancy);
+                let has_reclaimed =
+                    preemption::propose(state, pool, waiting, context, now_us, &mut plan);
+                if !has_reclaimed {
+                    pass.defragment(before, &mut plan);
                 }
             }
             plan.reservations.extend_from_slice(pass.reservations());
         }
-        (plan, looks)
+        (plan, searches)
     }
 
     /// A look at each pool in which a run that waits may start.
-    fn begin<'a>(
+    fn begin_passes<'a>(
         &'a mut self,
         state: &'a State,
         now_us: u64,
     ) -> BTreeMap<&'a PoolName, (Pass<'a>, &'a mut Occupancy)> {
         let first = state.queues().pools().map(|(pool, _)| pool);
         let later = state.queues().fallbacks().map(|(_, pool, _)| pool);
-        let asked: BTreeSet<&PoolName> = first.chain(later).collect();
-        for pool in &asked {
+        let requested: BTreeSet<&PoolName> = first.chain(later).collect();
+        for pool in &requested {
             if !self.pools.contains_key(*pool) {
-                self.pools.insert((*pool).clone(), Kept::of(state, pool));
+                self.pools
+                    .insert((*pool).clone(), PoolCache::of(state, pool));
             }
         }
         self.pools
             .iter_mut()
-            .filter(|(pool, _)| asked.contains(pool))
-            .map(|(pool, kept)| {
-                kept.room.begin_trial();
-                let pass = Pass::new(state, pool, &mut kept.room, &mut kept.tenures, now_us);
-                (pool, (pass, &mut kept.occupancy))
+            .filter(|(pool, _)| requested.contains(pool))
+            .map(|(pool, cache)| {
+                cache.inventory.begin_dry_run();
+                let pass = Pass::new(
+                    state,
+                    pool,
+                    &mut cache.inventory,
+                    &mut cache.availability,
+                    now_us,
+                );
+                (pool, (pass, &mut cache.occupancy))
             })
             .collect()
     }
 
     /// Brings what is kept up to the state.
-    fn follow(&mut self, state: &State) {
+    fn refresh_caches(&mut self, state: &State) {
         if state.index() < self.index {
             // Not the log that was followed.
             self.pools.clear();
         }
-        for Kept { room, .. } in self.pools.values_mut() {
-            for name in room.end_trial() {
+        for PoolCache { inventory, .. } in self.pools.values_mut() {
+            for name in inventory.end_dry_run() {
                 if let Some(node) = state.nodes().get(&name) {
-                    room.refresh_node(node);
+                    inventory.refresh_node(node);
                 }
             }
             for node in state.nodes_changed_after(self.index) {
-                room.refresh_node(node);
+                inventory.refresh_node(node);
             }
         }
         self.index = state.index();

@@ -1,7 +1,7 @@
 //! Converts between channels as the state stores them, sealed, and what `coordinator_delivery` sends to.
 
-use crate::credentials::encryption::Seal;
-use crate::credentials::secrets::NoRandomness;
+use crate::credentials::encryption::SecretCipher;
+use crate::credentials::secrets::RandomError;
 use coordinator_core::notifications::{Channel, ChannelMessage};
 use coordinator_core::state::State;
 use coordinator_delivery::{
@@ -13,33 +13,36 @@ use platform_spec::TenantName;
 const PASSWORD_LABEL: &str = "notifications/mail-password";
 const CHANNEL_LABEL: &str = "notifications/channel";
 
-fn close(seal: &Seal, label: &str, value: &str) -> Result<Vec<u8>, NoRandomness> {
-    seal.close(&TenantName::default_tenant(), label, value)
+fn encrypt(cipher: &SecretCipher, label: &str, value: &str) -> Result<Vec<u8>, RandomError> {
+    cipher.encrypt(&TenantName::default_tenant(), label, value)
 }
 
-fn open(seal: &Seal, label: &str, sealed: &[u8]) -> Option<String> {
-    String::from_utf8(seal.open(&TenantName::default_tenant(), label, sealed)?).ok()
+fn decrypt(cipher: &SecretCipher, label: &str, ciphertext: &[u8]) -> Option<String> {
+    String::from_utf8(cipher.decrypt(&TenantName::default_tenant(), label, ciphertext)?).ok()
 }
 
 /// Seals a destination.
-pub fn seal_destination(seal: &Seal, destination: &Destination) -> Result<Vec<u8>, NoRandomness> {
+pub fn encrypt_destination(
+    cipher: &SecretCipher,
+    destination: &Destination,
+) -> Result<Vec<u8>, RandomError> {
     let text = serde_json::to_string(destination).expect("a destination is made of text");
-    close(seal, CHANNEL_LABEL, &text)
+    encrypt(cipher, CHANNEL_LABEL, &text)
 }
 
 /// Seals the password of the mail server.
-pub fn seal_password(seal: &Seal, password: &str) -> Result<Vec<u8>, NoRandomness> {
-    close(seal, PASSWORD_LABEL, password)
+pub fn encrypt_password(cipher: &SecretCipher, password: &str) -> Result<Vec<u8>, RandomError> {
+    encrypt(cipher, PASSWORD_LABEL, password)
 }
 
 /// The settings in force. A mail server whose password another cluster has sealed counts as not set.
-pub fn settings(state: &State, seal: &Seal) -> Settings {
+pub fn settings(state: &State, cipher: &SecretCipher) -> Settings {
     let stored = state.notifications();
     let mail = stored.mail.as_ref().and_then(|mail| {
         let login = match &mail.user {
             Some(user) => Some((
                 user.clone(),
-                open(seal, PASSWORD_LABEL, &mail.sealed_password)?,
+                decrypt(cipher, PASSWORD_LABEL, &mail.sealed_password)?,
             )),
             None => None,
         };
@@ -63,11 +66,11 @@ pub struct Receiver {
 
 impl Receiver {
     /// Opens a channel's destination.
-    pub fn of(state: &State, seal: &Seal, channel: &Channel) -> Self {
-        let opened = open(seal, CHANNEL_LABEL, &channel.target.sealed);
+    pub fn new(state: &State, cipher: &SecretCipher, channel: &Channel) -> Self {
+        let plaintext = decrypt(cipher, CHANNEL_LABEL, &channel.target.sealed);
         Self {
-            destination: opened.and_then(|text| serde_json::from_str(&text).ok()),
-            settings: settings(state, seal),
+            destination: plaintext.and_then(|text| serde_json::from_str(&text).ok()),
+            settings: settings(state, cipher),
         }
     }
 

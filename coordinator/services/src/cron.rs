@@ -1,8 +1,8 @@
 //! The times of a schedule in its time zone. The rules of zones change with releases, so only the leader reads them, and
 //! the log has the resulting times.
 
-use coordinator_admission::Refusal;
-use coordinator_core::schedules::MOST_DUE;
+use coordinator_admission::Rejection;
+use coordinator_core::schedules::MAX_PENDING_STARTS;
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::Timestamp;
@@ -10,36 +10,36 @@ use jiff::tz::TimeZone;
 use platform_spec::Triggers;
 
 /// A time that is seen later than this was missed. A change of leader takes less.
-const PUNCTUAL_US: u64 = 10_000_000;
+const MISFIRE_THRESHOLD_US: u64 = 10_000_000;
 
 /// A schedule's time zone, and its cron expression if it has one.
-pub struct Calendar {
+pub struct CronSchedule {
     zone: TimeZone,
     cron: Option<Cron>,
 }
 
 /// Times that have come.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Passed {
+pub struct DueTimes {
     /// Those that were missed, oldest first.
     pub missed_us: Vec<u64>,
     /// The one that has just come.
-    pub punctual_us: Option<u64>,
+    pub on_time_us: Option<u64>,
 }
 
-impl Calendar {
+impl CronSchedule {
     /// Reads zone and expression.
-    pub fn of(triggers: &Triggers) -> Result<Self, Refusal> {
+    pub fn parse(triggers: &Triggers) -> Result<Self, Rejection> {
         let name = &triggers.time_zone;
         let zone = TimeZone::get(name).map_err(|_| {
-            Refusal::invalid(format!("{name:?} is not a time zone"))
+            Rejection::invalid(format!("{name:?} is not a time zone"))
                 .allowed("names such as Europe/Berlin, America/New_York or UTC")
         })?;
         let cron = triggers.cron.as_ref().map(|cron| {
             // As in Vixie cron: when the clocks change, `30 2,14 * * *` runs twice that day and `30 * * * *` every hour.
             let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
             parser.build().parse(&cron.expression).map_err(|error| {
-                Refusal::invalid(format!(
+                Rejection::invalid(format!(
                     "{:?} is not a cron expression: {error}",
                     cron.expression
                 ))
@@ -78,13 +78,13 @@ impl Calendar {
     }
 
     /// The times after `handled_us` that have come. Of a long outage only the latest ones count.
-    pub fn passed(&self, handled_us: u64, now_us: u64) -> Passed {
+    pub fn due_times(&self, handled_us: u64, now_us: u64) -> DueTimes {
         if self
             .after(handled_us)
             .next()
             .is_none_or(|next_us| next_us > now_us)
         {
-            return Passed::default();
+            return DueTimes::default();
         }
         let previous = |before: &jiff::ZonedDateTime| {
             self.cron
@@ -96,12 +96,13 @@ impl Calendar {
         let times = times
             .map(|at| micros(&at))
             .take_while(|at_us| *at_us > handled_us);
-        let mut missed_us: Vec<u64> = times.take(MOST_DUE).collect();
+        let mut missed_us: Vec<u64> = times.take(MAX_PENDING_STARTS).collect();
         missed_us.reverse();
-        let punctual_us = missed_us.pop_if(|at_us| now_us.saturating_sub(*at_us) <= PUNCTUAL_US);
-        Passed {
+        let on_time_us =
+            missed_us.pop_if(|at_us| now_us.saturating_sub(*at_us) <= MISFIRE_THRESHOLD_US);
+        DueTimes {
             missed_us,
-            punctual_us,
+            on_time_us,
         }
     }
 }
@@ -115,8 +116,8 @@ mod tests {
     use super::*;
     use platform_spec::{CronTrigger, Missed, Overlap};
 
-    fn calendar(expression: &str, zone: &str) -> Result<Calendar, Refusal> {
-        Calendar::of(&Triggers {
+    fn calendar(expression: &str, zone: &str) -> Result<CronSchedule, Rejection> {
+        CronSchedule::parse(&Triggers {
             cron: Some(CronTrigger {
                 expression: expression.to_owned(),
                 missed: Missed::Once,
@@ -135,8 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_time_comes_once_and_an_interval_stays_regular_when_the_clocks_change() {
-        for (expression, zone, after, wanted) in [
+    fn dst_change_fires_fixed_times_once_and_keeps_intervals() {
+        for (expression, zone, after, expected) in [
             (
                 "30 2 * * *",
                 "Europe/Berlin",
@@ -177,50 +178,53 @@ mod tests {
             let calendar = calendar(expression, zone).unwrap();
             let times: Vec<u64> = calendar.after(at(after)).take(2).collect();
             let local: Vec<String> = times.iter().map(|at_us| calendar.local(*at_us)).collect();
-            assert_eq!(local, wanted, "{expression}");
+            assert_eq!(local, expected, "{expression}");
             // A leader that looks every ten minutes, or only afterwards, finds the same times.
-            for every_us in [600_000_000, times[1] - at(after)] {
+            for interval_us in [600_000_000, times[1] - at(after)] {
                 let (mut handled_us, mut found) = (at(after), Vec::new());
-                let looks = (at(after)..times[1]).step_by(every_us as usize);
-                for now_us in looks.chain([times[1]]) {
-                    let passed = calendar.passed(handled_us, now_us);
-                    found.extend(passed.missed_us.into_iter().chain(passed.punctual_us));
+                let polls = (at(after)..times[1]).step_by(interval_us as usize);
+                for now_us in polls.chain([times[1]]) {
+                    let due_times = calendar.due_times(handled_us, now_us);
+                    found.extend(due_times.missed_us.into_iter().chain(due_times.on_time_us));
                     handled_us = found.last().copied().unwrap_or(handled_us);
                 }
-                assert_eq!(found, times, "{expression} in {zone}, every {every_us} us");
+                assert_eq!(
+                    found, times,
+                    "{expression} in {zone}, every {interval_us} us"
+                );
             }
         }
     }
 
     #[test]
-    fn times_are_missed_unless_they_have_just_come() {
+    fn occurrences_past_misfire_threshold_are_missed() {
         let hourly = calendar("@hourly", "UTC").unwrap();
         let [one, two] = ["2027-01-01T01:00Z", "2027-01-01T02:00Z"].map(at);
-        for (now_us, missed_us, punctual_us) in [
+        for (now_us, missed_us, on_time_us) in [
             (one - 1, vec![], None),
             (one, vec![], Some(one)),
-            (one + PUNCTUAL_US + 1, vec![one], None),
+            (one + MISFIRE_THRESHOLD_US + 1, vec![one], None),
             (two + 1, vec![one], Some(two)),
         ] {
             assert_eq!(
-                hourly.passed(one - 2, now_us),
-                Passed {
+                hourly.due_times(one - 2, now_us),
+                DueTimes {
                     missed_us,
-                    punctual_us
+                    on_time_us
                 }
             );
         }
         let after_years = hourly
-            .passed(at("2020-01-01T00:00Z"), two + 60_000_000)
+            .due_times(at("2020-01-01T00:00Z"), two + 60_000_000)
             .missed_us;
         assert_eq!(
             (after_years.len(), after_years.last()),
-            (MOST_DUE, Some(&two))
+            (MAX_PENDING_STARTS, Some(&two))
         );
     }
 
     #[test]
-    fn wrong_zones_and_expressions_are_refused() {
+    fn rejects_invalid_zones_and_expressions() {
         for (expression, zone) in [
             ("0 2 * * *", "Mars/Olympus"),
             ("0 25 * * *", "UTC"),

@@ -9,12 +9,12 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Keeps decisions in the log, on their way to the books. Where that fails they are lost and nothing
 /// else is.
-pub async fn keep(driver: &DriverHandle, decisions: Vec<Decision>) {
+pub async fn record_decisions(driver: &DriverHandle, decisions: Vec<Decision>) {
     if decisions.is_empty() {
         return;
     }
     let command = Command::KeepDecisions(commands::KeepDecisions { decisions });
-    if let Err(error) = driver.propose_patiently(LEADER, command).await {
+    if let Err(error) = driver.propose_background(LEADER, command).await {
         tracing::warn!(%error, "decisions could not be kept");
     }
 }

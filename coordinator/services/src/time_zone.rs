@@ -44,10 +44,10 @@ pub fn look_up(name: &str) -> Result<Zone, InvalidValue> {
 /// The platform's time zone: UTC unless the policy names one. It has the offsets of the log, not those of this machine's
 /// database, so that every coordinator has the same days.
 pub fn zone(state: &State) -> TimeZone {
-    of_table(&state.policy().time_zone)
+    from_table(&state.policy().time_zone)
 }
 
-fn of_table(zone: &Zone) -> TimeZone {
+fn from_table(zone: &Zone) -> TimeZone {
     if zone.is_utc() {
         return TimeZone::UTC;
     }
@@ -98,7 +98,7 @@ mod tests {
     use platform_spec::DAY_US;
 
     #[test]
-    fn the_table_has_the_days_of_the_database() {
+    fn offset_table_matches_tz_database_day_boundaries() {
         // Santiago skips midnight, Havana has it twice, and Lord Howe moves by half an hour.
         for name in [
             "UTC",
@@ -109,7 +109,7 @@ mod tests {
             "Asia/Kathmandu",
         ] {
             let table = look_up(name).unwrap();
-            let zones = [TimeZone::get(name).unwrap(), of_table(&table)];
+            let zones = [TimeZone::get(name).unwrap(), from_table(&table)];
             assert_eq!(zones[1].iana_name(), Some(name));
             let first_us = Date {
                 year: 2026,
@@ -135,11 +135,11 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_found_in_any_case_or_refused() {
+    fn lookup_ignores_case_and_rejects_unknown_zones() {
         assert_eq!(look_up("europe/berlin").unwrap().name, "Europe/Berlin");
         assert!(look_up("utc").unwrap().is_utc());
-        for wrong in ["Berlin", "", "+01:00", "Etc/Unknown"] {
-            assert!(look_up(wrong).is_err(), "{wrong}");
+        for invalid in ["Berlin", "", "+01:00", "Etc/Unknown"] {
+            assert!(look_up(invalid).is_err(), "{invalid}");
         }
     }
 }

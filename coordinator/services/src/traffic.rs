@@ -1,7 +1,7 @@
 //! What gateways have told of the traffic lately. Nothing here is replicated: a new leader begins anew, and a
 //! release on trial waits for as many requests again.
 
-use coordinator_scheduler::monitors::canary::Answered;
+use coordinator_scheduler::monitors::canary::RequestStats;
 use platform_proto::http::{TrafficReport, VersionTraffic, latency_bucket_end_us};
 use platform_spec::ModelName;
 use std::collections::{BTreeMap, HashMap};
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A gateway that has told nothing for so long is gone: it tells every second.
-const GONE_AFTER: Duration = Duration::from_secs(10);
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All of it.
 #[derive(Clone, Default)]
@@ -19,11 +19,11 @@ pub struct Traffic(Arc<Mutex<Inner>>);
 struct Inner {
     gateways: HashMap<String, Gateway>,
     /// Since this coordinator leads.
-    answered: BTreeMap<(String, u64), Answered>,
+    totals: BTreeMap<(String, u64), RequestStats>,
 }
 
 struct Gateway {
-    heard: Instant,
+    last_seen: Instant,
     url: String,
     /// Requests that it had under way then.
     in_flight: BTreeMap<(String, u64), u64>,
@@ -36,20 +36,20 @@ impl Traffic {
     }
 
     /// Takes what a gateway tells.
-    pub fn hear(&self, report: TrafficReport) {
+    pub fn record(&self, report: TrafficReport) {
         let mut inner = self.inner();
         let now = Instant::now();
         inner
             .gateways
-            .retain(|_, gateway| now.duration_since(gateway.heard) <= GONE_AFTER);
+            .retain(|_, gateway| now.duration_since(gateway.last_seen) <= GATEWAY_TIMEOUT);
         let mut in_flight = BTreeMap::new();
         for version in report.versions {
             let key = (version.model.clone(), version.version);
             in_flight.insert(key.clone(), version.in_flight);
-            add(inner.answered.entry(key).or_default(), &version);
+            add(inner.totals.entry(key).or_default(), &version);
         }
         let gateway = Gateway {
-            heard: now,
+            last_seen: now,
             url: report.url,
             in_flight,
         };
@@ -62,12 +62,12 @@ impl Traffic {
         let alive = inner
             .gateways
             .values()
-            .filter(|gateway| gateway.heard.elapsed() <= GONE_AFTER);
+            .filter(|gateway| gateway.last_seen.elapsed() <= GATEWAY_TIMEOUT);
         alive.map(|gateway| gateway.url.clone()).min()
     }
 
     /// Whether every gateway that there was has fallen silent. It may serve nevertheless.
-    pub fn is_cut_off(&self) -> bool {
+    pub fn all_gateways_timed_out(&self) -> bool {
         !self.inner().gateways.is_empty() && self.url().is_none()
     }
 
@@ -78,7 +78,7 @@ impl Traffic {
         let alive = inner
             .gateways
             .values()
-            .filter(|gateway| gateway.heard.elapsed() <= GONE_AFTER);
+            .filter(|gateway| gateway.last_seen.elapsed() <= GATEWAY_TIMEOUT);
         alive
             .filter_map(|gateway| gateway.in_flight.get(&key))
             .sum()
@@ -88,22 +88,22 @@ impl Traffic {
     pub fn requests(&self, model: &ModelName, version: u64) -> u64 {
         let key = (model.to_string(), version);
         let inner = self.inner();
-        inner.answered.get(&key).map_or(0, |seen| seen.requests)
+        inner.totals.get(&key).map_or(0, |stats| stats.requests)
     }
 
     /// What a version has answered since this coordinator leads.
-    pub fn answered(&self, model: &ModelName, version: u64) -> Answered {
+    pub fn totals(&self, model: &ModelName, version: u64) -> RequestStats {
         let key = (model.to_string(), version);
-        self.inner().answered.get(&key).cloned().unwrap_or_default()
+        self.inner().totals.get(&key).cloned().unwrap_or_default()
     }
 }
 
-fn add(answered: &mut Answered, seen: &VersionTraffic) {
-    answered.requests += seen.requests;
-    answered.errors += seen.errors;
-    answered.trials += seen.trials;
-    for (bucket, count) in &seen.latencies {
+fn add(totals: &mut RequestStats, stats: &VersionTraffic) {
+    totals.requests += stats.requests;
+    totals.errors += stats.errors;
+    totals.probes += stats.trials;
+    for (bucket, count) in &stats.latencies {
         let end_us = latency_bucket_end_us(*bucket) as u64;
-        *answered.latencies_us.entry(end_us).or_default() += count;
+        *totals.latencies_us.entry(end_us).or_default() += count;
     }
 }

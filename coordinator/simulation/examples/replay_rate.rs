@@ -1,15 +1,15 @@
 //! How much faster than it passed a month is replayed: a hundred nodes of eight devices, six tenants,
 //! thirty thousand runs that ask for nine tenths of what there is. One JSON line.
 
-use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
+use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::dry_run::{Charge, PastRun};
 use coordinator_core::runs::RunOutcome;
 use coordinator_core::state::State;
-use coordinator_scheduler::Trial;
+use coordinator_scheduler::DryRun;
 use coordinator_simulation::history::{History, compare, replay};
 use platform_spec::{
-    DeviceId, NodeName, PoolName, RunId, Spell, TenantName, UserName, WorkloadSpec,
+    AllocationPeriod, DeviceId, NodeName, PoolName, RunId, TenantName, UserName, WorkloadSpec,
 };
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -20,24 +20,24 @@ const MONTH_US: u64 = 30 * 24 * 3_600 * 1_000_000;
 const TENANTS: [&str; 6] = ["nlp", "vision", "speech", "search", "ads", "robots"];
 
 fn main() {
-    let frame = frame();
+    let initial_state = initial_state();
     let history = history();
     let started = Instant::now();
-    let replayed = replay(&history, frame.clone(), false, &mut |_| {});
-    let took_s = started.elapsed().as_secs_f64();
+    let replayed = replay(&history, initial_state.clone(), false, &mut |_| {});
+    let elapsed_s = started.elapsed().as_secs_f64();
     let total = compare(&history, &replayed, None, NODES * 8_000)
         .total
         .replayed;
     let started = Instant::now();
-    let calibrated = replay(&history, frame, true, &mut |_| {});
+    let calibrated = replay(&history, initial_state, true, &mut |_| {});
     let with_estimates_s = started.elapsed().as_secs_f64();
     let scored = calibrated.calibration.unwrap_or_default().scored();
     println!(
-        "{{\"runs\":{RUNS},\"devices\":{},\"seconds\":{took_s:.2},\"times_real_time\":{:.0},\
+        "{{\"runs\":{RUNS},\"devices\":{},\"seconds\":{elapsed_s:.2},\"times_real_time\":{:.0},\
          \"wait_mean_s\":{},\"preemptions\":{},\"utilisation\":{:.3},\
          \"seconds_with_estimates\":{with_estimates_s:.2},\"estimates\":{},\"within\":{}}}",
         NODES * 8,
-        MONTH_US as f64 / 1e6 / took_s,
+        MONTH_US as f64 / 1e6 / elapsed_s,
         total.wait_mean_us / 1_000_000,
         total.preemptions,
         total.utilisation,
@@ -46,8 +46,8 @@ fn main() {
     );
 }
 
-fn frame() -> State {
-    let mut trial = Trial::new(State::default(), 0);
+fn initial_state() -> State {
+    let mut sim = DryRun::new(State::default(), 0);
     for node in 0..NODES {
         let name = NodeName::new(&format!("node-{node:03}")).expect("a good name");
         let devices = (0..8).map(|index| DeviceDescription {
@@ -56,7 +56,7 @@ fn frame() -> State {
             model: "A100-80G".to_owned(),
             memory_mib: 81_920,
             simulated: true,
-            wiring: DeviceWiring::default(),
+            wiring: DeviceTopology::default(),
         });
         let description = Box::new(NodeDescription {
             pool: PoolName::default_pool(),
@@ -71,18 +71,18 @@ fn frame() -> State {
             address: None,
             name,
         });
-        trial.apply(Command::RegisterNode(commands::RegisterNode {
+        sim.apply(Command::RegisterNode(commands::RegisterNode {
             description,
         }));
     }
     for name in TENANTS {
         let tenant = TenantName::new(name).expect("a good name");
-        trial.apply(Command::CreateTenant(commands::CreateTenant {
+        sim.apply(Command::CreateTenant(commands::CreateTenant {
             tenant: tenant.clone(),
             parent: None,
             weight: None,
         }));
-        trial.apply(Command::SetQuota(QuotaChange {
+        sim.apply(Command::SetQuota(QuotaChange {
             tenant,
             pool: PoolName::default_pool(),
             model: None,
@@ -91,11 +91,11 @@ fn frame() -> State {
             lend_milli: None,
         }));
     }
-    trial.state().frame(0)
+    sim.state().replay_baseline(0)
 }
 
 /// Numbers that look drawn, the same each time (Knuth's MMIX generator, its upper half).
-fn draw(state: &mut u64) -> u64 {
+fn next_random(state: &mut u64) -> u64 {
     *state = state
         .wrapping_mul(6_364_136_223_846_793_005)
         .wrapping_add(1_442_695_040_888_963_407);
@@ -104,20 +104,27 @@ fn draw(state: &mut u64) -> u64 {
 
 fn history() -> History {
     let mut seed = 17;
-    let mut came: Vec<u64> = (0..RUNS)
-        .map(|_| draw(&mut seed) % (MONTH_US / 1_000_000) * 1_000_000)
+    let mut arrivals: Vec<u64> = (0..RUNS)
+        .map(|_| next_random(&mut seed) % (MONTH_US / 1_000_000) * 1_000_000)
         .collect();
-    came.sort_unstable();
-    let runs = (1..).zip(came).map(|(id, came_us)| {
-        let gpus = [1, 1, 1, 1, 2, 2, 4, 8][(draw(&mut seed) % 8) as usize];
+    arrivals.sort_unstable();
+    let runs = (1..).zip(arrivals).map(|(id, arrival_us)| {
+        let gpus = [1, 1, 1, 1, 2, 2, 4, 8][(next_random(&mut seed) % 8) as usize];
         // A few minutes mostly, and a tail of days: 24,000 s of 2.5 devices on average.
-        let stay_s = match draw(&mut seed) % 10 {
-            0..=4 => draw(&mut seed) % 1_200,
-            5..=7 => draw(&mut seed) % 14_400,
-            _ => draw(&mut seed) % 220_000,
+        let duration_s = match next_random(&mut seed) % 10 {
+            0..=4 => next_random(&mut seed) % 1_200,
+            5..=7 => next_random(&mut seed) % 14_400,
+            _ => next_random(&mut seed) % 220_000,
         };
-        let whose = (draw(&mut seed) * draw(&mut seed)) as usize % TENANTS.len();
-        past(id, TENANTS[whose], gpus, came_us, (stay_s + 10) * 1_000_000)
+        let tenant_index =
+            (next_random(&mut seed) * next_random(&mut seed)) as usize % TENANTS.len();
+        past_run(
+            id,
+            TENANTS[tenant_index],
+            gpus,
+            arrival_us,
+            (duration_s + 10) * 1_000_000,
+        )
     });
     History {
         since_us: 0,
@@ -127,7 +134,7 @@ fn history() -> History {
     }
 }
 
-fn past(id: u64, tenant: &str, gpus: u32, came_us: u64, stay_us: u64) -> PastRun {
+fn past_run(id: u64, tenant: &str, gpus: u32, arrival_us: u64, duration_us: u64) -> PastRun {
     let tenant = TenantName::new(tenant).expect("a good name");
     PastRun {
         id: RunId(id),
@@ -141,14 +148,14 @@ fn past(id: u64, tenant: &str, gpus: u32, came_us: u64, stay_us: u64) -> PastRun
         },
         user: UserName::new("ana").expect("a good name"),
         tenant,
-        submitted_us: came_us,
+        submitted_us: arrival_us,
         array: None,
-        spells: vec![Spell {
-            placed_us: came_us,
-            ended_us: Some(came_us + stay_us),
+        attempts: vec![AllocationPeriod {
+            placed_us: arrival_us,
+            ended_us: Some(arrival_us + duration_us),
             preempted: false,
         }],
-        end: Some((RunOutcome::Succeeded, came_us + stay_us)),
+        end: Some((RunOutcome::Succeeded, arrival_us + duration_us)),
         charge: Charge::default(),
     }
 }

@@ -7,14 +7,16 @@ use coordinator_core::commands::Command;
 use std::time::Duration;
 
 /// Prices and budgets speak of days; a reader of a report does not see half a second.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {
-    let mut ticks = every(LOOK_EVERY);
+    let mut ticks = every(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         let now_us = coordinator_driver::now_us();
-        if !leader.read(|state| state.is_due(now_us) || state.is_still(now_us)) {
+        if !leader
+            .read(|state| state.has_due_cost_event(now_us) || state.needs_billing_tick(now_us))
+        {
             continue;
         }
         leader.propose(Command::Tick).await;

@@ -2,10 +2,10 @@
 
 use coordinator_core::commands::Command;
 use coordinator_core::state::State;
-use coordinator_driver::{Applied, DriverHandle, ProposeError};
-use coordinator_services::agents::sessions::Hub;
-use coordinator_services::credentials::encryption::Seal;
-use coordinator_services::credentials::sso::SignOnClient;
+use coordinator_driver::{AppliedCommand, DriverHandle, ProposeError};
+use coordinator_services::agents::sessions::AgentSessions;
+use coordinator_services::credentials::encryption::SecretCipher;
+use coordinator_services::credentials::sso::SsoClient;
 use coordinator_services::credentials::token_uses::TokenUses;
 use coordinator_services::traffic::Traffic;
 use coordinator_tracking::Tracking;
@@ -16,12 +16,12 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 pub(crate) struct Leader {
     pub driver: DriverHandle,
-    pub hub: Hub,
+    pub sessions: AgentSessions,
     pub tracking: Tracking,
     pub traffic: Traffic,
-    pub sign_on: Arc<SignOnClient>,
+    pub sso: Arc<SsoClient>,
     pub token_uses: TokenUses,
-    pub seal: Seal,
+    pub cipher: SecretCipher,
     /// Length of the lease that agents are granted.
     pub lease: Duration,
 }
@@ -35,20 +35,23 @@ impl Leader {
     /// Proposes a command and waits until it is applied. Logs a warning and returns `None` if that fails.
     ///
     /// It does not retry: a duty that still needs the command derives it from the state again in its next pass.
-    pub async fn propose(&self, command: Command) -> Option<Applied> {
+    pub async fn propose(&self, command: Command) -> Option<AppliedCommand> {
         let action = command.action().to_owned();
         warn_on_error(&action, self.driver.propose(LEADER, None, command).await)
     }
 
     /// Like [`Self::propose`], but the command may wait to be batched with a more urgent one.
-    pub async fn propose_patiently(&self, command: Command) -> Option<Applied> {
+    pub async fn propose_batched(&self, command: Command) -> Option<AppliedCommand> {
         let action = command.action().to_owned();
-        let result = self.driver.propose_patiently(LEADER, command).await;
+        let result = self.driver.propose_background(LEADER, command).await;
         warn_on_error(&action, result)
     }
 }
 
-fn warn_on_error(action: &str, result: Result<Applied, ProposeError>) -> Option<Applied> {
+fn warn_on_error(
+    action: &str,
+    result: Result<AppliedCommand, ProposeError>,
+) -> Option<AppliedCommand> {
     result
         .inspect_err(|error| tracing::warn!(%error, action, "the leader's proposal failed"))
         .ok()

@@ -2,24 +2,24 @@
 //! explaining waits is no part of a plan's time.
 
 use super::context::Leader;
-use coordinator_scheduler::decisions::Fronts;
-use coordinator_services::decisions::{VERSION, keep};
+use coordinator_scheduler::decisions::WaitTracker;
+use coordinator_services::decisions::{VERSION, record_decisions};
 use std::time::Duration;
 
 /// Between two looks: who waits for less was not kept waiting.
-const GATHER: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {
     let mut applied = leader.driver.watch();
-    let mut fronts = Fronts::default();
+    let mut queue_heads = WaitTracker::default();
     loop {
         applied.borrow_and_update();
         let decisions = leader.read(|state| {
             let now_us = coordinator_driver::now_us().max(state.time_us());
-            fronts.look(state, now_us, VERSION)
+            queue_heads.poll(state, now_us, VERSION)
         });
-        keep(&leader.driver, decisions).await;
-        tokio::time::sleep(GATHER).await;
+        record_decisions(&leader.driver, decisions).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         if applied.changed().await.is_err() {
             return;
         }

@@ -7,11 +7,11 @@ use platform_spec::OutboxRecord;
 use std::time::Duration;
 
 /// Records in one transaction.
-const BATCH: usize = 4_096;
+const MAX_BATCH_RECORDS: usize = 4_096;
 /// Between two exports, so that many small changes become one transaction.
-const GATHER: Duration = Duration::from_millis(50);
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// After the store failed.
-const BACK_OFF: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 pub async fn run(leader: &Leader) {
     let mut applied = leader.driver.watch();
@@ -19,7 +19,12 @@ pub async fn run(leader: &Leader) {
         applied.borrow_and_update();
         let (batch, waiting): (Vec<OutboxRecord>, usize) = leader.read(|state| {
             (
-                state.outbox().iter().take(BATCH).cloned().collect(),
+                state
+                    .outbox()
+                    .iter()
+                    .take(MAX_BATCH_RECORDS)
+                    .cloned()
+                    .collect(),
                 state.outbox().len(),
             )
         });
@@ -33,12 +38,12 @@ pub async fn run(leader: &Leader) {
         match leader.tracking.export(&batch).await {
             Ok(through) => {
                 let command = Command::AcknowledgeOutbox(commands::AcknowledgeOutbox { through });
-                leader.propose_patiently(command).await;
-                tokio::time::sleep(GATHER).await;
+                leader.propose_batched(command).await;
+                tokio::time::sleep(BATCH_DELAY).await;
             }
             Err(error) => {
                 tracing::warn!(%error, waiting, "the tracking store does not take the outbox; records wait");
-                tokio::time::sleep(BACK_OFF).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }

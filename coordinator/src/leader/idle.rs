@@ -5,26 +5,26 @@
 
 use super::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
-use coordinator_scheduler::monitors::idle::IdleWatch;
+use coordinator_scheduler::monitors::idle::IdleMonitor;
 use std::time::Duration;
 
 /// Agents read their devices every ten seconds; simulated readings come twice a second.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(leader: &Leader) {
-    let mut watch = IdleWatch::default();
-    let mut heard_us = 0;
-    let mut ticks = every(LOOK_EVERY);
+    let mut detector = IdleMonitor::default();
+    let mut last_reading_us = 0;
+    let mut ticks = every(POLL_INTERVAL);
     loop {
         ticks.tick().await;
-        for (device, reading) in leader.hub.readings_after(heard_us) {
-            heard_us = heard_us.max(reading.at_us);
-            watch.hear(device, reading);
+        for (device, reading) in leader.sessions.readings_after(last_reading_us) {
+            last_reading_us = last_reading_us.max(reading.at_us);
+            detector.record(device, reading);
         }
         let now_us = coordinator_driver::now_us();
         // A clock that went back must not hide what is heard from now on.
-        heard_us = heard_us.min(now_us);
-        let uses = leader.read(|state| watch.look(state, now_us.max(state.time_us())));
+        last_reading_us = last_reading_us.min(now_us);
+        let uses = leader.read(|state| detector.poll(state, now_us.max(state.time_us())));
         if uses.is_empty() {
             continue;
         }

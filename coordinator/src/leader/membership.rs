@@ -9,42 +9,44 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A newcomer's progress is looked at so often; it is no change of the state.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What is to be done next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipStep {
     /// Change the group.
     Change(MembershipChange),
     /// The leader itself was removed: another leads first.
-    HandOver(u64),
+    TransferLeadership(u64),
 }
 
 pub(super) async fn run(leader: &Leader) {
     let mut applied = leader.driver.watch();
     loop {
         applied.borrow_and_update();
-        let known: BTreeSet<u64> = leader.read(|state| {
+        let desired: BTreeSet<u64> = leader.read(|state| {
             let coordinators = &state.cluster().coordinators;
             coordinators.keys().copied().collect()
         });
         let Ok(status) = leader.driver.status().await else {
             return;
         };
-        match next_step(&known, &status) {
-            Some(Step::Change(change)) => match leader.driver.change_membership(change).await {
-                Ok(_) => {
-                    tracing::info!(?change, "the group of coordinators has changed");
-                    continue;
+        match next_step(&desired, &status) {
+            Some(MembershipStep::Change(change)) => {
+                match leader.driver.change_membership(change).await {
+                    Ok(_) => {
+                        tracing::info!(?change, "the group of coordinators has changed");
+                        continue;
+                    }
+                    Err(error) => tracing::warn!(%error, ?change, "no change of the group yet"),
                 }
-                Err(error) => tracing::warn!(%error, ?change, "no change of the group yet"),
-            },
-            Some(Step::HandOver(to)) => {
-                tracing::info!(to, "this coordinator was removed: another leads");
-                let _ = leader.driver.transfer_lead(to);
             }
-            None if known.len() == status.members.len()
-                && status.members.iter().all(|one| one.is_voter) =>
+            Some(MembershipStep::TransferLeadership(to)) => {
+                tracing::info!(to, "this coordinator was removed: another leads");
+                let _ = leader.driver.transfer_leader(to);
+            }
+            None if desired.len() == status.members.len()
+                && status.members.iter().all(|peer| peer.is_voter) =>
             {
                 // All is as it should be until the state says otherwise.
                 if applied.changed().await.is_err() {
@@ -54,39 +56,39 @@ pub(super) async fn run(leader: &Leader) {
             }
             None => {}
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The next step towards the group that the state knows; none where it knows none.
-pub fn next_step(known: &BTreeSet<u64>, status: &GroupStatus) -> Option<Step> {
-    if known.is_empty() {
+pub fn next_step(desired: &BTreeSet<u64>, status: &GroupStatus) -> Option<MembershipStep> {
+    if desired.is_empty() {
         return None;
     }
     let members = &status.members;
-    if let Some(newcomer) = known
+    if let Some(new_member) = desired
         .iter()
-        .find(|id| members.iter().all(|one| one.id != **id))
+        .find(|id| members.iter().all(|peer| peer.id != **id))
     {
-        return Some(Step::Change(MembershipChange::Add(*newcomer)));
+        return Some(MembershipStep::Change(MembershipChange::Add(*new_member)));
     }
-    let has_caught_up = members.iter().find(|one| {
-        let has_begun = one.matched_index.is_some_and(|matched| matched > 0);
-        !one.is_voter && known.contains(&one.id) && has_begun && status.keeps_up(one)
+    let has_caught_up = members.iter().find(|peer| {
+        let has_entries = peer.matched_index.is_some_and(|matched| matched > 0);
+        !peer.is_voter && desired.contains(&peer.id) && has_entries && status.is_caught_up(peer)
     });
     if let Some(member) = has_caught_up {
-        return Some(Step::Change(MembershipChange::Promote(member.id)));
+        return Some(MembershipStep::Change(MembershipChange::Promote(member.id)));
     }
-    let removed = members.iter().find(|one| !known.contains(&one.id))?;
+    let removed = members.iter().find(|peer| !desired.contains(&peer.id))?;
     if removed.id != status.id {
-        return Some(Step::Change(MembershipChange::Remove(removed.id)));
+        return Some(MembershipStep::Change(MembershipChange::Remove(removed.id)));
     }
     let others = members
         .iter()
-        .filter(|one| one.is_voter && known.contains(&one.id));
+        .filter(|peer| peer.is_voter && desired.contains(&peer.id));
     others
-        .max_by_key(|one| (one.is_heard, one.matched_index))
-        .map(|heir| Step::HandOver(heir.id))
+        .max_by_key(|peer| (peer.is_active, peer.matched_index))
+        .map(|successor| MembershipStep::TransferLeadership(successor.id))
 }
 
 #[cfg(test)]
@@ -108,15 +110,15 @@ mod tests {
                     id: *id,
                     is_voter: *is_voter,
                     matched_index: Some(*matched),
-                    is_heard: Some(*matched > 0),
+                    is_active: Some(*matched > 0),
                 })
                 .collect(),
         }
     }
 
     #[test]
-    fn the_group_becomes_what_the_state_says_step_by_step() {
-        let change = |change| Some(Step::Change(change));
+    fn raft_membership_converges_one_step_at_a_time() {
+        let change = |change| Some(MembershipStep::Change(change));
         let cases = [
             // Serves alone, without a cluster.
             (vec![], status(&[(1, true, 50_000)]), None),
@@ -151,12 +153,16 @@ mod tests {
             (
                 vec![2, 3],
                 status(&[(1, true, 50_000), (2, true, 0), (3, true, 49_000)]),
-                Some(Step::HandOver(3)),
+                Some(MembershipStep::TransferLeadership(3)),
             ),
         ];
-        for (known, status, expected) in cases {
-            let known: BTreeSet<u64> = known.into_iter().collect();
-            assert_eq!(next_step(&known, &status), expected, "{known:?} {status:?}");
+        for (desired, status, expected) in cases {
+            let desired: BTreeSet<u64> = desired.into_iter().collect();
+            assert_eq!(
+                next_step(&desired, &status),
+                expected,
+                "{desired:?} {status:?}"
+            );
         }
     }
 }

@@ -34,12 +34,12 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// A new leader asks so often whether it may begin.
-const CONFIRM_AGAIN: Duration = Duration::from_millis(5);
+const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A loop that runs as a task of its own for one term.
-type Duty = fn(&Leader) -> BoxFuture<'_, ()>;
+type LeaderTask = fn(&Leader) -> BoxFuture<'_, ()>;
 
-const DUTIES: &[Duty] = &[
+const TASKS: &[LeaderTask] = &[
     |leader| planner::run(leader).boxed(),
     |leader| leases::run(leader).boxed(),
     |leader| membership::run(leader).boxed(),
@@ -48,8 +48,8 @@ const DUTIES: &[Duty] = &[
     |leader| token_uses::run(leader).boxed(),
     |leader| exporter::run(leader).boxed(),
     |leader| clock::run(leader).boxed(),
-    |leader| support::buddies(leader).boxed(),
-    |leader| support::count(leader).boxed(),
+    |leader| support::assign_buddies(leader).boxed(),
+    |leader| support::record_friction(leader).boxed(),
     |leader| support::expire(leader).boxed(),
     |leader| decisions::run(leader).boxed(),
     |leader| serving::rollouts::run(leader).boxed(),
@@ -62,52 +62,57 @@ const DUTIES: &[Duty] = &[
     |leader| notifications::run(leader).boxed(),
     |leader| schedules::run(leader).boxed(),
     |leader| schedules::collect_checks(leader).boxed(),
-    |leader| dispatch::run(leader.driver.clone(), leader.hub.clone()).boxed(),
-    |leader| leader.hub.renew_leases(|| leads(&leader.driver)).boxed(),
+    |leader| dispatch::run(leader.driver.clone(), leader.sessions.clone()).boxed(),
+    |leader| {
+        leader
+            .sessions
+            .renew_leases(|| confirm_leadership(&leader.driver))
+            .boxed()
+    },
 ];
 
 /// Leads whenever this coordinator is the leader, until `shutdown`. Each term begins anew: nothing that
 /// an earlier one believed of agents holds.
 pub(crate) async fn run(leader: Arc<Leader>, shutdown: CancellationToken) {
-    let mut led_term = leader.driver.watch_led_term();
+    let mut leader_term = leader.driver.watch_leader_term();
     loop {
-        let term = *led_term.borrow_and_update();
-        if term.is_some() && leads(&leader.driver).await {
-            let ends = shutdown.child_token();
-            let mut loops = JoinSet::new();
-            for &duty in DUTIES {
-                loops.spawn(run_duty(duty, Arc::clone(&leader), ends.clone()));
+        let term = *leader_term.borrow_and_update();
+        if term.is_some() && confirm_leadership(&leader.driver).await {
+            let term_ended = shutdown.child_token();
+            let mut tasks = JoinSet::new();
+            for &task in TASKS {
+                tasks.spawn(run_task(task, Arc::clone(&leader), term_ended.clone()));
             }
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                _ = led_term.changed() => {}
+                _ = leader_term.changed() => {}
             }
-            ends.cancel();
-            while loops.join_next().await.is_some() {}
-            leader.hub.cut_off_all();
+            term_ended.cancel();
+            while tasks.join_next().await.is_some() {}
+            leader.sessions.disconnect_all();
         } else {
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                changed = led_term.changed() => if changed.is_err() {
+                changed = leader_term.changed() => if changed.is_err() {
                     return;
                 },
                 // Elected just now: nothing of its term is agreed on yet.
-                () = tokio::time::sleep(CONFIRM_AGAIN), if term.is_some() => {}
+                () = tokio::time::sleep(LEADERSHIP_POLL_INTERVAL), if term.is_some() => {}
             }
         }
-        if shutdown.is_cancelled() || led_term.has_changed().is_err() {
+        if shutdown.is_cancelled() || leader_term.has_changed().is_err() {
             return;
         }
     }
 }
 
 /// Whether a majority says so now; then the state holds all that any leader before acknowledged.
-async fn leads(driver: &DriverHandle) -> bool {
+async fn confirm_leadership(driver: &DriverHandle) -> bool {
     driver.linearize().await.is_ok()
 }
 
-async fn run_duty(duty: Duty, leader: Arc<Leader>, shutdown: CancellationToken) {
-    let work = AssertUnwindSafe(duty(&leader)).catch_unwind();
+async fn run_task(task: LeaderTask, leader: Arc<Leader>, shutdown: CancellationToken) {
+    let work = AssertUnwindSafe(task(&leader)).catch_unwind();
     tokio::select! {
         () = shutdown.cancelled() => {}
         ended = work => if ended.is_err() {

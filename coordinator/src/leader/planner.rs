@@ -5,31 +5,31 @@ use super::context::Leader;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
 use coordinator_scheduler::{Plan, Planner, decisions};
-use coordinator_services::decisions::{VERSION, keep};
+use coordinator_services::decisions::{VERSION, record_decisions};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// After a plan of which nothing was accepted: a clock that went back, or a change that came between.
-const REFUSED_AGAIN_US: u64 = 100_000;
+const RETRY_DELAY_US: u64 = 100_000;
 
 pub async fn run(leader: &Leader) {
     let mut applied = leader.driver.watch();
     let mut planner = Planner::default();
     loop {
         applied.borrow_and_update();
-        let due_us = pass_time(leader).await;
+        let due_us = tick_if_due(leader).await;
         let started = Instant::now();
         let now_us = coordinator_driver::now_us();
         let (plan, mut decisions) = leader.read(|state| {
             let now_us = now_us.max(state.time_us());
             let plan = planner.plan(state, now_us);
-            let decisions = decisions::of_plan(state, now_us, &plan, VERSION);
+            let decisions = decisions::from_plan(state, now_us, &plan, VERSION);
             (plan, decisions)
         });
         let Plan {
             placements,
             preemptions,
-            again_at_us,
+            replan_at_us: again_at_us,
             ..
         } = plan;
         metrics::histogram!("coordinator_plan_seconds").record(started.elapsed().as_secs_f64());
@@ -48,7 +48,7 @@ pub async fn run(leader: &Leader) {
             commands.push(Command::Preempt(commands::Preempt { preemptions }));
         }
         if commands.is_empty() {
-            if !changed_or_due(&mut applied, now_us, again_at_us).await {
+            if !wait_for_change(&mut applied, now_us, again_at_us).await {
                 return;
             }
             continue;
@@ -63,15 +63,15 @@ pub async fn run(leader: &Leader) {
                 tracing::warn!(?event, "a fresh plan was refused in part");
             }
         }
-        leader.read(|state| decisions.retain(|made| decisions::came_to_pass(state, made)));
+        leader.read(|state| decisions.retain(|decision| decisions::was_applied(state, decision)));
         // The next plan does not wait for the books.
-        let books = leader.driver.clone();
-        tokio::spawn(async move { keep(&books, decisions).await });
+        let driver = leader.driver.clone();
+        tokio::spawn(async move { record_decisions(&driver, decisions).await });
         tracing::debug!(placed = planned.0, preempted = planned.1, "plan applied");
         // A plan that changed nothing would be made again at once, and again: one log entry each.
         if !changed_something {
             applied.borrow_and_update();
-            if !changed_or_due(&mut applied, now_us, Some(now_us + REFUSED_AGAIN_US)).await {
+            if !wait_for_change(&mut applied, now_us, Some(now_us + RETRY_DELAY_US)).await {
                 return;
             }
         }
@@ -79,7 +79,7 @@ pub async fn run(leader: &Leader) {
 }
 
 /// Lets the state know the time when something is due by it, and says when the next such thing is.
-async fn pass_time(leader: &Leader) -> Option<u64> {
+async fn tick_if_due(leader: &Leader) -> Option<u64> {
     let now_us = coordinator_driver::now_us();
     let due_us = leader.read(|state| state.next_due_us())?;
     if due_us > now_us {
@@ -88,12 +88,12 @@ async fn pass_time(leader: &Leader) -> Option<u64> {
     leader.propose(Command::Tick).await;
     // A clock that went back after this look would make one entry after another.
     let next_us = leader.read(|state| state.next_due_us())?;
-    Some(next_us.max(now_us + REFUSED_AGAIN_US))
+    Some(next_us.max(now_us + RETRY_DELAY_US))
 }
 
 /// Waits for the next change, or for the time at which the plan would say something else. False when
 /// the driver is gone.
-async fn changed_or_due(
+async fn wait_for_change(
     applied: &mut watch::Receiver<u64>,
     now_us: u64,
     again_at_us: Option<u64>,

@@ -13,7 +13,7 @@ pub async fn run(leader: &Leader) {
     let mut applied = leader.driver.watch();
     loop {
         applied.borrow_and_update();
-        let (rules, due) = leader.read(|state| (state.rules(), due(state)));
+        let (rules, due) = leader.read(|state| (state.rules(), pending_level(state)));
         if rules >= FEATURE_LEVEL {
             return;
         }
@@ -30,7 +30,7 @@ pub async fn run(leader: &Leader) {
 }
 
 /// The level to go on with, if it is a newer one.
-fn due(state: &State) -> Option<u32> {
+fn pending_level(state: &State) -> Option<u32> {
     let cluster = state.cluster();
     let supported = match cluster.coordinators.is_empty() {
         true => FEATURE_LEVEL,
@@ -46,7 +46,7 @@ mod tests {
     use platform_spec::LEADER;
 
     #[test]
-    fn the_rules_follow_the_oldest_program_and_are_adopted_once() {
+    fn rules_level_follows_oldest_coordinator() {
         let mut state = State::default();
         let mut index = 0;
         let mut apply = |state: &mut State, command| {
@@ -60,7 +60,7 @@ mod tests {
             state.apply(index, &entry);
         };
         assert_eq!(
-            due(&state),
+            pending_level(&state),
             Some(FEATURE_LEVEL),
             "alone, it decides by itself"
         );
@@ -71,13 +71,17 @@ mod tests {
             credential: "c1".to_owned(),
         });
         apply(&mut state, older);
-        assert_eq!(due(&state), None, "a program of this level cannot read it");
+        assert_eq!(
+            pending_level(&state),
+            None,
+            "a program of this level cannot read it"
+        );
         let upgraded = Command::SetCoordinator(SetCoordinator {
             id: 1,
             address,
             feature_level: FEATURE_LEVEL,
         });
         apply(&mut state, upgraded);
-        assert_eq!(due(&state), Some(FEATURE_LEVEL));
+        assert_eq!(pending_level(&state), Some(FEATURE_LEVEL));
     }
 }

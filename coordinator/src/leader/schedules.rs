@@ -7,18 +7,18 @@ use coordinator_core::commands::{
 use coordinator_core::runs::{RunOutcome, RunPhase};
 use coordinator_core::schedules::{FINGERPRINT_TAG, Schedule, ScheduleKey};
 use coordinator_core::state::State;
-use coordinator_services::cron::Calendar;
+use coordinator_services::cron::CronSchedule;
 use platform_spec::{PEOPLE_LEVEL, RunId};
 use std::time::Duration;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The result of a check that has not arrived this long after its end is lost.
-const RESULT_WITHIN_US: u64 = 600 * 1_000_000;
+const CHECK_RESULT_TIMEOUT_US: u64 = 600 * 1_000_000;
 /// Longest fingerprint that enters the log. The tag is written by a user's run.
-const LONGEST_FINGERPRINT: usize = 128;
+const MAX_FINGERPRINT_BYTES: usize = 128;
 
 pub async fn run(leader: &Leader) {
-    let mut ticks = every(LOOK_EVERY);
+    let mut ticks = every(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         let now_us = coordinator_driver::now_us();
@@ -42,13 +42,13 @@ fn next_command(
     if schedule.paused.is_some() {
         return None;
     }
-    let inability = state.must_pause(schedule, now_us);
-    if inability.is_some() && state.cluster().supports(PEOPLE_LEVEL) {
+    let pause_reason = state.auto_pause_reason(schedule, now_us);
+    if pause_reason.is_some() && state.cluster().supports(PEOPLE_LEVEL) {
         let change = ScheduleChange::PauseIfUnable;
         return Some(Command::ChangeSchedule(ChangeSchedule { key, change }));
     }
-    let calendar = Calendar::of(&schedule.triggers).map_err(|refusal| refusal.message);
-    let calendar = match inability.map_or(calendar, Err) {
+    let calendar = CronSchedule::parse(&schedule.triggers).map_err(|rejection| rejection.message);
+    let calendar = match pause_reason.map_or(calendar, Err) {
         Ok(calendar) => calendar,
         Err(reason) => {
             let change = ScheduleChange::Pause {
@@ -57,7 +57,7 @@ fn next_command(
             return Some(Command::ChangeSchedule(ChangeSchedule { key, change }));
         }
     };
-    if let Some(due) = state.startable(schedule) {
+    if let Some(due) = state.next_start(schedule) {
         let (due, local_time) = (due.clone(), calendar.local(due.at_us));
         return Some(Command::StartScheduled(StartScheduled {
             key,
@@ -65,24 +65,24 @@ fn next_command(
             local_time,
         }));
     }
-    let passed = calendar.passed(schedule.handled_us, now_us);
-    if passed.punctual_us.is_some() || !passed.missed_us.is_empty() {
+    let times = calendar.due_times(schedule.handled_us, now_us);
+    if times.on_time_us.is_some() || !times.missed_us.is_empty() {
         return Some(Command::NoteTimes(NoteTimes {
             key,
             after_us: schedule.handled_us,
-            missed_us: passed.missed_us,
-            punctual_us: passed.punctual_us,
+            missed_us: times.missed_us,
+            punctual_us: times.on_time_us,
         }));
     }
     schedule
-        .wants_check(now_us)
+        .is_check_due(now_us)
         .then_some(Command::CheckData(CheckData { key }))
 }
 
 /// Brings the results of checks from the tracking store into the log. It is a loop of its own, so that a store which is
 /// down delays no cron time.
 pub async fn collect_checks(leader: &Leader) {
-    let mut ticks = every(LOOK_EVERY);
+    let mut ticks = every(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         for (key, run, succeeded_us) in leader.read(ended_checks) {
@@ -93,9 +93,9 @@ pub async fn collect_checks(leader: &Leader) {
                 };
                 fingerprint =
                     tracked.and_then(|mut tracked| tracked.summary.tags.remove(FINGERPRINT_TAG));
-                fingerprint = fingerprint.filter(|found| found.len() <= LONGEST_FINGERPRINT);
+                fingerprint = fingerprint.filter(|found| found.len() <= MAX_FINGERPRINT_BYTES);
                 if fingerprint.is_none()
-                    && coordinator_driver::now_us() < succeeded_us + RESULT_WITHIN_US
+                    && coordinator_driver::now_us() < succeeded_us + CHECK_RESULT_TIMEOUT_US
                 {
                     continue;
                 }

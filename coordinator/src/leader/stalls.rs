@@ -17,16 +17,16 @@ const MAX_REPORT_AGE: Duration = Duration::from_secs(5);
 pub async fn run(leader: &Leader) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let reports = leader.hub.activity(MAX_REPORT_AGE);
+        let reports = leader.sessions.activity(MAX_REPORT_AGE);
         let mut activity = BTreeMap::new();
-        for (node, members) in &reports {
-            activity.extend(members.iter().filter_map(|member| {
-                let seen = Activity {
-                    quiet_us: member.quiet_us,
-                    longest_pause_us: member.longest_pause_us,
-                    active_polls: member.active_polls,
+        for (node, ranks) in &reports {
+            activity.extend(ranks.iter().filter_map(|rank| {
+                let reported = Activity {
+                    quiet_us: rank.quiet_us,
+                    longest_pause_us: rank.longest_pause_us,
+                    active_polls: rank.active_polls,
                 };
-                Some(((key_from_proto(member.key.as_ref()?), node), seen))
+                Some(((key_from_proto(rank.key.as_ref()?), node), reported))
             }));
         }
         if activity.is_empty() {
@@ -34,11 +34,11 @@ pub async fn run(leader: &Leader) {
         }
         let check = |run: &Run, max_quiet_us: u64| {
             stalls::check(run, |key| {
-                let member = run.last_attempt()?.members.get(key.member as usize)?;
-                let seen = activity.get(&(key, &member.node))?;
+                let rank = run.last_attempt()?.members.get(key.member as usize)?;
+                let reported = activity.get(&(key, &rank.node))?;
                 Some(Activity {
-                    quiet_us: seen.quiet_us.min(max_quiet_us),
-                    ..*seen
+                    quiet_us: reported.quiet_us.min(max_quiet_us),
+                    ..*reported
                 })
             })
         };
@@ -67,9 +67,10 @@ pub async fn run(leader: &Leader) {
 /// MLflow's clients report to the coordinator directly, so their nodes see no activity.
 async fn since_last_metric_us(tracking: &Tracking, run: RunId) -> Option<u64> {
     let (metrics, _) = tracking.latest(&run.to_string()).await.ok()?;
-    let own = metrics
+    let user_metrics = metrics
         .iter()
         .filter(|(key, _)| !key.starts_with("system/"));
-    own.filter_map(|(_, latest)| coordinator_driver::now_us().checked_sub(latest.point.time_us))
+    user_metrics
+        .filter_map(|(_, latest)| coordinator_driver::now_us().checked_sub(latest.point.time_us))
         .min()
 }

@@ -7,7 +7,7 @@ use super::context::Leader;
 use coordinator_core::commands::{ChangeSupport, Command, Notify};
 use coordinator_core::deployments::{Release, ReleasePhase, ReleaseStep};
 use coordinator_core::notifications::{Audience, Topic};
-use coordinator_core::runs::{EndKind, MemberEnd, RunOutcome, RunPhase};
+use coordinator_core::runs::{EndKind, RankEnd, RunOutcome, RunPhase};
 use coordinator_core::state::State;
 use coordinator_reports::friction::{FrictionCause, FrictionEvent};
 use coordinator_services::support::calendar::WEEK_US;
@@ -19,16 +19,16 @@ use std::ops::Bound;
 use std::time::Duration;
 
 /// A failed release is replaced when its version is deployed again, which takes a person longer than this.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Runs that one look reads. It bounds how long a new leader holds the state.
-const RUNS_AT_ONCE: usize = 20_000;
+const MAX_RUNS_PER_POLL: usize = 20_000;
 
 /// Assigns buddies and notifies them.
-pub async fn buddies(leader: &Leader) {
+pub async fn assign_buddies(leader: &Leader) {
     let mut sent = BTreeSet::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // One at a time, because each pairing changes who is least busy.
         while let Some(change) =
             leader.read(|state| assignment(state, coordinator_driver::now_us()))
@@ -58,8 +58,8 @@ fn assignment(state: &State, now_us: u64) -> Option<ChangeSupport> {
         return None;
     }
     let people = newcomers::people(state, now_us);
-    let user = *newcomers::waiting(support, &people, now_us).first()?;
-    let buddy = newcomers::choose(support, &people, &people[user].tenant, now_us)?;
+    let user = *newcomers::without_buddy(support, &people, now_us).first()?;
+    let buddy = newcomers::choose_buddy(support, &people, &people[user].tenant, now_us)?;
     Some(ChangeSupport::AssignBuddy(user.clone(), buddy.clone()))
 }
 
@@ -141,10 +141,10 @@ fn notifications(state: &State, now_us: u64) -> Vec<Notify> {
 }
 
 /// Stores the friction that only the state shows. While the tracking store is down, the next look tries again.
-pub async fn count(leader: &Leader) {
+pub async fn record_friction(leader: &Leader) {
     let (mut first_runs, mut stored) = (FirstRuns::default(), BTreeSet::new());
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now_us = coordinator_driver::now_us();
         let mut found = leader.read(|state| {
             let mut found = first_runs.failed(state);
@@ -153,9 +153,9 @@ pub async fn count(leader: &Leader) {
         });
         found.retain(|(_, event)| event.at_us <= now_us && is_recent(event.at_us, now_us));
         stored.retain(|known| found.contains(known));
-        for one in found {
-            let (user, event) = &one;
-            if !stored.contains(&one)
+        for entry in found {
+            let (user, event) = &entry;
+            if !stored.contains(&entry)
                 && friction::record(
                     &leader.driver,
                     &leader.tracking,
@@ -165,7 +165,7 @@ pub async fn count(leader: &Leader) {
                 .await
                 .is_ok()
             {
-                stored.insert(one);
+                stored.insert(entry);
             }
         }
     }
@@ -174,10 +174,12 @@ pub async fn count(leader: &Leader) {
 /// Deletes expired friction and requests for help.
 pub async fn expire(leader: &Leader) {
     loop {
-        tokio::time::sleep(EXPIRE_EVERY).await;
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
         let now_us = coordinator_driver::now_us();
-        let of_friction = friction::expire(&leader.tracking, now_us).await;
-        if let Err(error) = of_friction.and(help_requests::expire(&leader.tracking, now_us).await) {
+        let friction_result = friction::expire(&leader.tracking, now_us).await;
+        if let Err(error) =
+            friction_result.and(help_requests::expire(&leader.tracking, now_us).await)
+        {
             tracing::warn!(%error, "expired friction and requests for help could not be deleted");
         }
     }
@@ -195,7 +197,7 @@ fn event(at_us: u64, command: &str, cause: FrictionCause) -> FrictionEvent {
 #[derive(Default)]
 struct FirstRuns {
     read_through: Option<RunId>,
-    of_user: BTreeMap<UserName, RunId>,
+    by_user: BTreeMap<UserName, RunId>,
 }
 
 impl FirstRuns {
@@ -204,14 +206,14 @@ impl FirstRuns {
         for (id, run) in state
             .runs()
             .range((after, Bound::Unbounded))
-            .take(RUNS_AT_ONCE)
+            .take(MAX_RUNS_PER_POLL)
         {
             self.read_through = Some(*id);
             if run.spec.serving.is_none() {
-                self.of_user.entry(run.user.clone()).or_insert(*id);
+                self.by_user.entry(run.user.clone()).or_insert(*id);
             }
         }
-        let failed = self.of_user.iter().filter_map(|(user, id)| {
+        let failed = self.by_user.iter().filter_map(|(user, id)| {
             let run = state.runs().get(id)?;
             let RunPhase::Ended {
                 outcome: RunOutcome::Failed,
@@ -223,14 +225,14 @@ impl FirstRuns {
             let end = run.last_attempt().and_then(|attempt| attempt.end.as_ref());
             Some((
                 user.clone(),
-                event(at_us, "platform run", cause_of_end(end)),
+                event(at_us, "platform run", failure_cause(end)),
             ))
         });
         failed.collect()
     }
 }
 
-fn cause_of_end(end: Option<&MemberEnd>) -> FrictionCause {
+fn failure_cause(end: Option<&RankEnd>) -> FrictionCause {
     let Some(end) = end.filter(|end| !end.kind.is_loss()) else {
         return FrictionCause::FirstRunPlatform;
     };
@@ -249,8 +251,8 @@ fn cause_of_end(end: Option<&MemberEnd>) -> FrictionCause {
 /// may be in the future.
 fn abandoned(state: &State) -> impl Iterator<Item = (UserName, FrictionEvent)> {
     state.deployments().values().filter_map(|deployment| {
-        let began_us = |release: &&Release| release.steps.first().map(|step| step.at_us);
-        let release = deployment.releases.values().max_by_key(began_us)?;
+        let start_us = |release: &&Release| release.steps.first().map(|step| step.at_us);
+        let release = deployment.releases.values().max_by_key(start_us)?;
         let (at_us, cause) = abandonment(&release.steps)?;
         Some((release.by.clone(), event(at_us, "platform deploy", cause)))
     })
@@ -279,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_that_never_served_is_abandoned_a_week_after_its_last_step() {
+    fn unserved_release_is_abandoned_after_one_week() {
         use FrictionCause::{
             AbandonedAfterFailure, AbandonedWhileStarting, AbandonedWithoutApproval,
         };
@@ -317,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_first_run_has_the_cause_of_its_end() {
+    fn classifies_first_run_failures() {
         let launch = |node_fault| EndKind::LaunchFailed { node_fault };
         for (kind, message, cause) in [
             (
@@ -343,7 +345,7 @@ mod tests {
             (EndKind::OutOfMemory, "", FrictionCause::FirstRunMemory),
         ] {
             assert_eq!(
-                cause_of_end(Some(&MemberEnd {
+                failure_cause(Some(&RankEnd {
                     kind,
                     message: message.to_owned()
                 })),
@@ -351,6 +353,6 @@ mod tests {
                 "{message}"
             );
         }
-        assert_eq!(cause_of_end(None), FrictionCause::FirstRunPlatform);
+        assert_eq!(failure_cause(None), FrictionCause::FirstRunPlatform);
     }
 }

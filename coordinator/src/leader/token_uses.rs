@@ -6,13 +6,13 @@ use platform_spec::PEOPLE_LEVEL;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const STORE_EVERY: Duration = Duration::from_secs(60);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 
 pub async fn run(leader: &Leader) {
     loop {
-        tokio::time::sleep(STORE_EVERY).await;
+        tokio::time::sleep(FLUSH_INTERVAL).await;
         let used_us = leader.read(|state| match state.cluster().supports(PEOPLE_LEVEL) {
-            true => leader.token_uses.due(
+            true => leader.token_uses.take_due(
                 &|token| state.last_use_us(token),
                 coordinator_driver::now_us(),
             ),

@@ -1,7 +1,7 @@
 //! Verifies an ID token, and reads a person from the claims of different providers.
 
-use crate::Registration;
-use crate::SignOnError::{self, Invalid};
+use crate::ClientRegistration;
+use crate::SsoError::{self, Invalid};
 use openidconnect::core::{
     CoreGenderClaim, CoreIdTokenVerifier, CoreJsonWebKeySet, CoreJweContentEncryptionAlgorithm,
     CoreJwsSigningAlgorithm,
@@ -12,11 +12,11 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
 /// The groups of a person are written to the coordinators' log at every renewal.
-const MOST_GROUPS: usize = 1_000;
+const MAX_GROUPS: usize = 1_000;
 
 /// Who the provider says somebody is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Person {
+pub struct SsoIdentity {
     /// The provider's permanent id of the person.
     pub subject: String,
     /// A user name: lower case, without a domain. People can often choose it, so it proves nothing.
@@ -37,7 +37,7 @@ struct OtherClaims {
 
 impl AdditionalClaims for OtherClaims {}
 
-type Signed = IdToken<
+type SignedIdToken = IdToken<
     OtherClaims,
     CoreGenderClaim,
     CoreJweContentEncryptionAlgorithm,
@@ -46,11 +46,11 @@ type Signed = IdToken<
 
 /// The claims of an ID token whose signature, issuer, audience and expiry are right, and its nonce if one was sent.
 pub(crate) fn verify(
-    registration: &Registration,
+    registration: &ClientRegistration,
     keys: Value,
     id_token: &str,
     nonce: Option<&str>,
-) -> Result<Value, SignOnError> {
+) -> Result<Value, SsoError> {
     let invalid = |error: &dyn std::fmt::Display| {
         Invalid(format!("the provider's ID token is not valid: {error}"))
     };
@@ -59,7 +59,7 @@ pub(crate) fn verify(
     let client = ClientId::new(registration.client_id.clone());
     // A verifier without the client secret accepts only signatures by the provider's public keys, never `none` or HMAC.
     let verifier = CoreIdTokenVerifier::new_public_client(client, issuer, keys).allow_any_alg();
-    let signed: Signed = id_token.parse().map_err(|error| invalid(&error))?;
+    let signed: SignedIdToken = id_token.parse().map_err(|error| invalid(&error))?;
     let check_nonce = |found: Option<&Nonce>| match nonce {
         Some(sent) if found.is_none_or(|found| found.secret() != sent) => {
             Err("it belongs to another login".to_owned())
@@ -79,7 +79,10 @@ pub(crate) fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(nested)
 }
 
-pub(crate) fn person(registration: &Registration, claims: &Value) -> Result<Person, SignOnError> {
+pub(crate) fn parse_identity(
+    registration: &ClientRegistration,
+    claims: &Value,
+) -> Result<SsoIdentity, SsoError> {
     let text = |name: &str| {
         let text = claim(claims, name)?.as_str()?;
         let is_plain = (1..=255).contains(&text.len()) && !text.chars().any(char::is_control);
@@ -90,20 +93,20 @@ pub(crate) fn person(registration: &Registration, claims: &Value) -> Result<Pers
         // Providers leave the claim out for a person in no group, and some write a single group without a list.
         None | Some(Value::Null) => BTreeSet::new(),
         Some(Value::String(group)) => BTreeSet::from([group.clone()]),
-        Some(Value::Array(groups)) if groups.len() <= MOST_GROUPS => {
+        Some(Value::Array(groups)) if groups.len() <= MAX_GROUPS => {
             let names = groups.iter().filter_map(Value::as_str);
             names.map(str::to_owned).collect()
         }
         Some(_) => {
             return Err(Invalid(format!(
-                "the provider's claim {groups_claim:?} is not a list of up to {MOST_GROUPS} groups"
+                "the provider's claim {groups_claim:?} is not a list of up to {MAX_GROUPS} groups"
             )));
         }
     };
     let login = text(&registration.user_claim).or_else(|| text("email"));
     let login = login.unwrap_or_default().to_lowercase();
     let is_unverified = claims["email_verified"] == false || claims["email_verified"] == "false";
-    Ok(Person {
+    Ok(SsoIdentity {
         subject: text("sub").ok_or_else(|| Invalid("the provider names no subject".to_owned()))?,
         suggested_name: login.split('@').next().unwrap_or_default().to_owned(),
         email: text("email").filter(|_| !is_unverified),
@@ -118,8 +121,8 @@ mod tests {
     use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
     use serde_json::json;
 
-    fn registration(groups_claim: &str) -> Registration {
-        Registration {
+    fn registration(groups_claim: &str) -> ClientRegistration {
+        ClientRegistration {
             issuer: "https://id.example".to_owned(),
             client_id: "platform".to_owned(),
             client_secret: None,
@@ -132,13 +135,13 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_read_as_providers_write_them() {
+    fn parses_provider_specific_group_claims() {
         let claims = json!({
             "sub": "1", "groups": ["a", "b"], "one": "a", "realm_access": {"roles": ["c"]},
-            "https://example.com/groups": ["d"], "many": vec!["x"; MOST_GROUPS + 1], "odd": 7,
+            "https://example.com/groups": ["d"], "many": vec!["x"; MAX_GROUPS + 1], "odd": 7,
         });
         let groups = |name| {
-            let groups = person(&registration(name), &claims).ok()?.groups;
+            let groups = parse_identity(&registration(name), &claims).ok()?.groups;
             Some(Vec::from_iter(groups).join(" "))
         };
         for (name, expected) in [
@@ -155,8 +158,8 @@ mod tests {
     }
 
     #[test]
-    fn the_name_comes_from_the_login_or_the_address_and_an_unverified_address_is_dropped() {
-        let read = |claims| person(&registration("groups"), &claims).unwrap();
+    fn derives_user_name_and_drops_unverified_email() {
+        let read = |claims| parse_identity(&registration("groups"), &claims).unwrap();
         let ana = read(
             json!({"sub": "1", "preferred_username": "Ana.Li@corp.example", "email": "a@corp.example"}),
         );
@@ -167,15 +170,15 @@ mod tests {
     }
 
     #[test]
-    fn an_id_token_that_no_key_of_the_provider_has_signed_is_refused() {
+    fn rejects_id_token_not_signed_by_provider() {
         let part = |value: Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
         let claims = part(json!({
             "iss": "https://id.example", "aud": "platform", "sub": "1", "iat": 1, "exp": 99_999_999_999_u64,
         }));
         for algorithm in ["none", "HS256", "RS256"] {
             let token = format!("{}.{claims}.AAAA", part(json!({"alg": algorithm})));
-            let refused = verify(&registration("groups"), json!({"keys": []}), &token, None);
-            let message = refused.unwrap_err().to_string();
+            let result = verify(&registration("groups"), json!({"keys": []}), &token, None);
+            let message = result.unwrap_err().to_string();
             assert!(
                 message.contains("Signature verification failed"),
                 "{algorithm}: {message}"

@@ -8,12 +8,12 @@ mod claims;
 mod provider;
 mod requests;
 
-pub use claims::Person;
-pub use provider::{CodeSecrets, DeviceLogin, DevicePoll, Grant, Provider, Refreshed};
+pub use claims::SsoIdentity;
+pub use provider::{CodeSecrets, DeviceLogin, DevicePoll, Grant, Provider, RefreshOutcome};
 pub use requests::{check_issuer, check_public_url};
 
 /// How the platform is registered at the provider, and how it reads the provider's claims.
-pub struct Registration {
+pub struct ClientRegistration {
     /// The issuer URL, exactly as the provider writes it.
     pub issuer: String,
     /// Client id.
@@ -34,10 +34,10 @@ pub struct Registration {
 
 /// Why the provider has not identified a person.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SignOnError {
+pub enum SsoError {
     /// The provider answered with an OAuth error.
     #[error("the provider refused: {code}{}", if description.is_empty() { String::new() } else { format!(" ({description})") })]
-    Refused {
+    Rejected {
         /// The error code, such as `invalid_grant`.
         code: String,
         /// The provider's explanation. It may be empty.
@@ -51,22 +51,22 @@ pub enum SignOnError {
     Unavailable(String),
 }
 
-impl SignOnError {
+impl SsoError {
     /// An OAuth error. Its texts are shortened and lose control characters, because they are logged and shown.
-    pub fn refused(code: &str, description: &str) -> Self {
-        let tidy = |text: &str| {
+    pub fn rejected(code: &str, description: &str) -> Self {
+        let sanitize = |text: &str| {
             let printable = text.chars().filter(|letter| !letter.is_control());
             printable.take(300).collect()
         };
-        Self::Refused {
-            code: tidy(code),
-            description: tidy(description),
+        Self::Rejected {
+            code: sanitize(code),
+            description: sanitize(description),
         }
     }
 
     /// Whether the provider refuses the person. Other errors, such as an expired client secret, say nothing about them.
-    pub fn refuses_person(&self) -> bool {
-        matches!(self, Self::Refused { code, .. } if code == "invalid_grant" || code == "access_denied")
+    pub fn is_user_rejected(&self) -> bool {
+        matches!(self, Self::Rejected { code, .. } if code == "invalid_grant" || code == "access_denied")
     }
 }
 
@@ -75,14 +75,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refused_grant_counts_against_a_person() {
-        let refused = SignOnError::refused("invalid_grant", "user\u{1b} is\n disabled");
-        assert!(refused.refuses_person());
+    fn only_grant_errors_reject_the_user() {
+        let rejected = SsoError::rejected("invalid_grant", "user\u{1b} is\n disabled");
+        assert!(rejected.is_user_rejected());
         assert_eq!(
-            refused.to_string(),
+            rejected.to_string(),
             "the provider refused: invalid_grant (user is disabled)"
         );
-        assert!(!SignOnError::refused("invalid_client", "").refuses_person());
-        assert!(!SignOnError::Unavailable("invalid_grant".to_owned()).refuses_person());
+        assert!(!SsoError::rejected("invalid_client", "").is_user_rejected());
+        assert!(!SsoError::Unavailable("invalid_grant".to_owned()).is_user_rejected());
     }
 }

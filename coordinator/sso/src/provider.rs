@@ -1,9 +1,9 @@
 //! The conversations with the provider: discovery, the two ways to log in, and refresh.
 
-use crate::Registration;
-use crate::SignOnError::{self, Invalid, Refused};
-use crate::claims::{self, Person};
-use crate::requests::{Requests, endpoint};
+use crate::ClientRegistration;
+use crate::SsoError::{self, Invalid, Rejected};
+use crate::claims::{self, SsoIdentity};
+use crate::requests::{ProviderHttpClient, endpoint};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use openidconnect::url::{Url, form_urlencoded};
 use openidconnect::{Nonce, PkceCodeChallenge};
@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long the provider's description of itself is reused.
-const DISCOVERY_LIFE: Duration = Duration::from_secs(300);
+const DISCOVERY_TTL: Duration = Duration::from_secs(300);
 /// Scopes that give what the platform needs. Some providers refuse a login that names one which they do not know.
-const USEFUL_SCOPES: [&str; 4] = ["profile", "email", "groups", "offline_access"];
+const DESIRED_SCOPES: [&str; 4] = ["profile", "email", "groups", "offline_access"];
 
 /// The provider's description of itself.
 #[derive(Deserialize)]
-struct Discovery {
+struct DiscoveryDocument {
     issuer: String,
     authorization_endpoint: String,
     token_endpoint: String,
@@ -49,13 +49,13 @@ pub struct DeviceLogin {
     /// Seconds between two polls.
     pub interval_s: u64,
     /// Seconds until the codes expire.
-    pub life_s: u64,
+    pub expires_in_s: u64,
 }
 
 /// A completed login.
 pub struct Grant {
     /// Who has logged in.
-    pub person: Person,
+    pub identity: SsoIdentity,
     /// With it the provider can be asked about the person later.
     pub refresh_token: Option<String>,
 }
@@ -71,9 +71,9 @@ pub enum DevicePoll {
 }
 
 /// The result of a refresh.
-pub struct Refreshed {
+pub struct RefreshOutcome {
     /// What the provider says about the person now.
-    pub person: Result<Person, SignOnError>,
+    pub identity: Result<SsoIdentity, SsoError>,
     /// A refresh token that replaces the old one. Store it even if `person` is an error: the old one may be used up.
     pub refresh_token: Option<String>,
 }
@@ -81,19 +81,19 @@ pub struct Refreshed {
 /// Talks to the provider that a [`Registration`] names.
 #[derive(Default)]
 pub struct Provider {
-    requests: Requests,
-    discovered: Mutex<Option<(Instant, Arc<Discovery>)>>,
+    http: ProviderHttpClient,
+    discovery_cache: Mutex<Option<(Instant, Arc<DiscoveryDocument>)>>,
 }
 
-fn text(answer: &Value, name: &str) -> Option<String> {
-    answer[name].as_str().map(str::to_owned)
+fn text(response: &Value, name: &str) -> Option<String> {
+    response[name].as_str().map(str::to_owned)
 }
 
-fn required(answer: &Value, name: &str) -> Result<String, SignOnError> {
-    text(answer, name).ok_or_else(|| Invalid(format!("the provider's answer has no {name}")))
+fn required(response: &Value, name: &str) -> Result<String, SsoError> {
+    text(response, name).ok_or_else(|| Invalid(format!("the provider's answer has no {name}")))
 }
 
-fn scope(registration: &Registration) -> String {
+fn scope(registration: &ClientRegistration) -> String {
     let others = registration.scopes.iter().map(String::as_str);
     let others = others.filter(|scope| *scope != "openid");
     Vec::from_iter(["openid"].into_iter().chain(others)).join(" ")
@@ -101,20 +101,20 @@ fn scope(registration: &Registration) -> String {
 
 impl Provider {
     /// Checks that a provider answers at this issuer URL, and returns the useful scopes that it offers.
-    pub async fn probe(&self, issuer: &str) -> Result<Vec<String>, SignOnError> {
+    pub async fn probe(&self, issuer: &str) -> Result<Vec<String>, SsoError> {
         let discovery = self.discover(issuer).await?;
         let offered = discovery.scopes_supported.as_ref();
-        let useful = USEFUL_SCOPES.into_iter().map(str::to_owned);
+        let useful = DESIRED_SCOPES.into_iter().map(str::to_owned);
         Ok(useful
             .filter(|scope| offered.is_none_or(|offered| offered.contains(scope)))
             .collect())
     }
 
-    async fn discover(&self, issuer: &str) -> Result<Arc<Discovery>, SignOnError> {
+    async fn discover(&self, issuer: &str) -> Result<Arc<DiscoveryDocument>, SsoError> {
         let base = issuer.trim_end_matches('/');
         let url = endpoint(issuer, &format!("{base}/.well-known/openid-configuration"))?;
-        let document = self.requests.send(&url, None, None).await?;
-        let discovery: Discovery = serde_json::from_value(document)
+        let document = self.http.send(&url, None, None).await?;
+        let discovery: DiscoveryDocument = serde_json::from_value(document)
             .map_err(|error| Invalid(format!("{url} describes no OpenID provider: {error}")))?;
         if discovery.issuer != issuer {
             return Err(Invalid(format!(
@@ -123,23 +123,23 @@ impl Provider {
             )));
         }
         let discovery = Arc::new(discovery);
-        let mut discovered = self
-            .discovered
+        let mut discovery_cache = self
+            .discovery_cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        *discovered = Some((Instant::now(), Arc::clone(&discovery)));
+        *discovery_cache = Some((Instant::now(), Arc::clone(&discovery)));
         Ok(discovery)
     }
 
-    async fn discovery(&self, issuer: &str) -> Result<Arc<Discovery>, SignOnError> {
-        let known = self
-            .discovered
+    async fn discovery(&self, issuer: &str) -> Result<Arc<DiscoveryDocument>, SsoError> {
+        let cached = self
+            .discovery_cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        match known {
-            Some((at, known)) if known.issuer == issuer && at.elapsed() < DISCOVERY_LIFE => {
-                Ok(known)
+        match cached {
+            Some((at, cached)) if cached.issuer == issuer && at.elapsed() < DISCOVERY_TTL => {
+                Ok(cached)
             }
             _ => self.discover(issuer).await,
         }
@@ -148,20 +148,20 @@ impl Provider {
     /// Posts a form as the platform's client.
     async fn post(
         &self,
-        registration: &Registration,
-        discovery: &Discovery,
+        registration: &ClientRegistration,
+        discovery: &DiscoveryDocument,
         url: &str,
         fields: &[(&str, &str)],
-    ) -> Result<Value, SignOnError> {
+    ) -> Result<Value, SsoError> {
         let url = endpoint(&registration.issuer, url)?;
         let methods = &discovery.token_endpoint_auth_methods_supported;
-        let takes_basic =
+        let supports_basic =
             methods.is_empty() || methods.iter().any(|one| one == "client_secret_basic");
         let (id, mut fields) = (registration.client_id.as_str(), fields.to_vec());
         fields.push(("client_id", id));
         let mut authorization = None;
         match &registration.client_secret {
-            Some(secret) if takes_basic => {
+            Some(secret) if supports_basic => {
                 // RFC 6749, section 2.3.1: both are form-encoded first.
                 let encoded = |text: &str| {
                     String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()))
@@ -175,28 +175,28 @@ impl Provider {
         let form = form_urlencoded::Serializer::new(String::new())
             .extend_pairs(fields)
             .finish();
-        self.requests.send(&url, authorization, Some(form)).await
+        self.http.send(&url, authorization, Some(form)).await
     }
 
     /// Asks the token endpoint.
-    async fn tokens(
+    async fn request_tokens(
         &self,
-        registration: &Registration,
+        registration: &ClientRegistration,
         fields: &[(&str, &str)],
-    ) -> Result<Value, SignOnError> {
+    ) -> Result<Value, SsoError> {
         let discovery = self.discovery(&registration.issuer).await?;
         self.post(registration, &discovery, &discovery.token_endpoint, fields)
             .await
     }
 
     /// The person of an answer of the token endpoint. Only a refresh, where `subject` is known, may lack the ID token.
-    async fn person(
+    async fn identity(
         &self,
-        registration: &Registration,
+        registration: &ClientRegistration,
         tokens: &Value,
         nonce: Option<&str>,
         subject: Option<&str>,
-    ) -> Result<Person, SignOnError> {
+    ) -> Result<SsoIdentity, SsoError> {
         let issuer = &registration.issuer;
         let discovery = self.discovery(issuer).await?;
         let mut claims = match subject {
@@ -204,13 +204,14 @@ impl Provider {
             _ => {
                 // The keys are fetched each time, so that their rotation needs no handling.
                 let url = endpoint(issuer, &discovery.jwks_uri)?;
-                let keys = self.requests.send(&url, None, None).await?;
+                let keys = self.http.send(&url, None, None).await?;
                 claims::verify(registration, keys, &required(tokens, "id_token")?, nonce)?
             }
         };
-        let another = || Invalid("the provider has answered about another person".to_owned());
+        let subject_mismatch =
+            || Invalid("the provider has answered about another person".to_owned());
         if subject.is_some_and(|subject| claims["sub"] != subject) {
-            return Err(another());
+            return Err(subject_mismatch());
         }
         // Many providers put only the subject into the ID token.
         let wanted = [&registration.groups_claim, &registration.user_claim];
@@ -224,27 +225,27 @@ impl Provider {
         {
             let bearer = format!("Bearer {}", required(tokens, "access_token")?);
             let url = endpoint(issuer, url)?;
-            let more = self.requests.send(&url, Some(bearer), None).await?;
-            if more["sub"] != claims["sub"] {
-                return Err(another());
+            let userinfo = self.http.send(&url, Some(bearer), None).await?;
+            if userinfo["sub"] != claims["sub"] {
+                return Err(subject_mismatch());
             }
-            for (name, value) in more.as_object().into_iter().flatten() {
+            for (name, value) in userinfo.as_object().into_iter().flatten() {
                 if claims.get(name).is_none() {
                     claims[name] = value.clone();
                 }
             }
         }
-        claims::person(registration, &claims)
+        claims::parse_identity(registration, &claims)
     }
 
     async fn grant(
         &self,
-        registration: &Registration,
+        registration: &ClientRegistration,
         tokens: &Value,
         nonce: Option<&str>,
-    ) -> Result<Grant, SignOnError> {
+    ) -> Result<Grant, SsoError> {
         Ok(Grant {
-            person: self.person(registration, tokens, nonce, None).await?,
+            identity: self.identity(registration, tokens, nonce, None).await?,
             refresh_token: text(tokens, "refresh_token"),
         })
     }
@@ -252,9 +253,9 @@ impl Provider {
     /// Begins a login in a browser. Returns the provider's page, and what [`Self::redeem`] needs.
     pub async fn begin(
         &self,
-        registration: &Registration,
+        registration: &ClientRegistration,
         state: &str,
-    ) -> Result<(String, CodeSecrets), SignOnError> {
+    ) -> Result<(String, CodeSecrets), SsoError> {
         let discovery = self.discovery(&registration.issuer).await?;
         let mut url: Url = endpoint(&registration.issuer, &discovery.authorization_endpoint)?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
@@ -282,17 +283,17 @@ impl Provider {
     /// Completes a login in a browser with the code that the provider has sent back.
     pub async fn redeem(
         &self,
-        registration: &Registration,
+        registration: &ClientRegistration,
         code: &str,
         secrets: &CodeSecrets,
-    ) -> Result<Grant, SignOnError> {
+    ) -> Result<Grant, SsoError> {
         let fields = [
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", &registration.redirect_url),
             ("code_verifier", &secrets.verifier),
         ];
-        let tokens = self.tokens(registration, &fields).await?;
+        let tokens = self.request_tokens(registration, &fields).await?;
         self.grant(registration, &tokens, Some(&secrets.nonce))
             .await
     }
@@ -300,44 +301,46 @@ impl Provider {
     /// Begins a login by device code (RFC 8628). `None`: the provider does not offer it.
     pub async fn begin_device(
         &self,
-        registration: &Registration,
-    ) -> Result<Option<DeviceLogin>, SignOnError> {
+        registration: &ClientRegistration,
+    ) -> Result<Option<DeviceLogin>, SsoError> {
         let discovery = self.discovery(&registration.issuer).await?;
         let Some(url) = &discovery.device_authorization_endpoint else {
             return Ok(None);
         };
         let scope = scope(registration);
-        let answer = self
+        let response = self
             .post(registration, &discovery, url, &[("scope", &scope)])
             .await?;
-        let complete = text(&answer, "verification_uri_complete");
-        let page = complete.map_or_else(|| required(&answer, "verification_uri"), Ok)?;
+        let complete = text(&response, "verification_uri_complete");
+        let page = complete.map_or_else(|| required(&response, "verification_uri"), Ok)?;
         Ok(Some(DeviceLogin {
-            device_code: required(&answer, "device_code")?,
-            user_code: required(&answer, "user_code")?,
+            device_code: required(&response, "device_code")?,
+            user_code: required(&response, "user_code")?,
             url: endpoint(&registration.issuer, &page)?.into(),
-            interval_s: answer["interval"].as_u64().unwrap_or(5),
-            life_s: answer["expires_in"].as_u64().unwrap_or(600),
+            interval_s: response["interval"].as_u64().unwrap_or(5),
+            expires_in_s: response["expires_in"].as_u64().unwrap_or(600),
         }))
     }
 
     /// Asks once whether the person has confirmed a device login.
     pub async fn poll_device(
         &self,
-        registration: &Registration,
+        registration: &ClientRegistration,
         device_code: &str,
-    ) -> Result<DevicePoll, SignOnError> {
+    ) -> Result<DevicePoll, SsoError> {
         let fields = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
             ("device_code", device_code),
         ];
-        match self.tokens(registration, &fields).await {
+        match self.request_tokens(registration, &fields).await {
             Ok(tokens) => self
                 .grant(registration, &tokens, None)
                 .await
                 .map(DevicePoll::Done),
-            Err(Refused { code, .. }) if code == "authorization_pending" => Ok(DevicePoll::Pending),
-            Err(Refused { code, .. }) if code == "slow_down" => Ok(DevicePoll::SlowDown),
+            Err(Rejected { code, .. }) if code == "authorization_pending" => {
+                Ok(DevicePoll::Pending)
+            }
+            Err(Rejected { code, .. }) if code == "slow_down" => Ok(DevicePoll::SlowDown),
             Err(error) => Err(error),
         }
     }
@@ -345,23 +348,23 @@ impl Provider {
     /// Asks the provider whether it still accepts a person, and what their groups are now.
     pub async fn refresh(
         &self,
-        registration: &Registration,
+        registration: &ClientRegistration,
         subject: &str,
         refresh_token: &str,
-    ) -> Refreshed {
+    ) -> RefreshOutcome {
         let fields = [
             ("grant_type", "refresh_token"),
             ("refresh_token", refresh_token),
         ];
-        match self.tokens(registration, &fields).await {
-            Ok(tokens) => Refreshed {
-                person: self
-                    .person(registration, &tokens, None, Some(subject))
+        match self.request_tokens(registration, &fields).await {
+            Ok(tokens) => RefreshOutcome {
+                identity: self
+                    .identity(registration, &tokens, None, Some(subject))
                     .await,
                 refresh_token: text(&tokens, "refresh_token").filter(|new| new != refresh_token),
             },
-            Err(error) => Refreshed {
-                person: Err(error),
+            Err(error) => RefreshOutcome {
+                identity: Err(error),
                 refresh_token: None,
             },
         }

@@ -1,6 +1,6 @@
 //! HTTP requests to the provider: TLS by the machine's authorities, no redirects, limits on time and size.
 
-use crate::SignOnError::{self, Invalid, Unavailable};
+use crate::SsoError::{self, Invalid, Unavailable};
 use http::{Request, StatusCode, header};
 use http_body_util::Full;
 use openidconnect::url::{Host, Url};
@@ -9,9 +9,9 @@ use serde_json::Value;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A token with a thousand groups is a tenth of this.
-const LARGEST_ANSWER_BYTES: usize = 1024 * 1024;
+const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 
 fn is_loopback(url: &Url) -> bool {
     match url.host() {
@@ -23,22 +23,22 @@ fn is_loopback(url: &Url) -> bool {
 }
 
 /// A URL to which secrets may be sent.
-fn secure_url(what: &str, text: &str) -> Result<Url, SignOnError> {
-    let url = Url::parse(text).map_err(|error| Invalid(format!("{what} {text:?}: {error}")))?;
+fn secure_url(label: &str, text: &str) -> Result<Url, SsoError> {
+    let url = Url::parse(text).map_err(|error| Invalid(format!("{label} {text:?}: {error}")))?;
     if !url.username().is_empty() || url.password().is_some() {
-        return Err(Invalid(format!("{what} must not contain a login")));
+        return Err(Invalid(format!("{label} must not contain a login")));
     }
     match url.scheme() {
         "https" => Ok(url),
         "http" if is_loopback(&url) => Ok(url),
         _ => Err(Invalid(format!(
-            "{what} {text:?} must begin with https://, unless it is on this machine"
+            "{label} {text:?} must begin with https://, unless it is on this machine"
         ))),
     }
 }
 
 /// Checks the form of an issuer URL.
-pub fn check_issuer(text: &str) -> Result<(), SignOnError> {
+pub fn check_issuer(text: &str) -> Result<(), SsoError> {
     let url = secure_url("the issuer", text)?;
     match url.query().or(url.fragment()) {
         None => Ok(()),
@@ -49,7 +49,7 @@ pub fn check_issuer(text: &str) -> Result<(), SignOnError> {
 }
 
 /// Checks the address at which browsers reach the platform, and returns it as scheme, host and port.
-pub fn check_public_url(text: &str) -> Result<String, SignOnError> {
+pub fn check_public_url(text: &str) -> Result<String, SsoError> {
     let url = secure_url("the public URL", text)?;
     if url.path() != "/" || url.query().or(url.fragment()).is_some() || text.contains(',') {
         return Err(Invalid(format!(
@@ -60,7 +60,7 @@ pub fn check_public_url(text: &str) -> Result<String, SignOnError> {
 }
 
 /// An address that the provider has named. A provider on another machine cannot direct requests to this one's loopback.
-pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SignOnError> {
+pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SsoError> {
     let url = secure_url("the provider's address", text)?;
     if is_loopback(&url) && !is_loopback(&secure_url("the issuer", issuer)?) {
         return Err(Invalid(format!(
@@ -72,16 +72,16 @@ pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SignOnError> {
 
 /// Sends requests. The machine's authorities are read at the first one, since most platforms make none.
 #[derive(Default)]
-pub(crate) struct Requests(OnceLock<HttpClient>);
+pub(crate) struct ProviderHttpClient(OnceLock<HttpClient>);
 
-impl Requests {
+impl ProviderHttpClient {
     /// GETs a JSON document, or POSTs a form if there is one.
     pub(crate) async fn send(
         &self,
         url: &Url,
         authorization: Option<String>,
         form: Option<String>,
-    ) -> Result<Value, SignOnError> {
+    ) -> Result<Value, SsoError> {
         let mut request = Request::get(url.as_str())
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, "engineersofai-platform");
@@ -97,21 +97,21 @@ impl Requests {
             .map_err(|error| Invalid(format!("cannot ask {url}: {error}")))?;
         let client = self.0.get_or_init(HttpClient::external);
         match client
-            .fetch(request, LARGEST_ANSWER_BYTES, ANSWER_WITHIN)
+            .fetch(request, MAX_RESPONSE_BYTES, REQUEST_TIMEOUT)
             .await
         {
-            Ok((status, body)) => document(url, status, &body),
-            Err(why) => Err(Unavailable(format!("no answer from {url}: {why}"))),
+            Ok((status, body)) => parse_response(url, status, &body),
+            Err(reason) => Err(Unavailable(format!("no answer from {url}: {reason}"))),
         }
     }
 }
 
-fn document(url: &Url, status: StatusCode, body: &[u8]) -> Result<Value, SignOnError> {
+fn parse_response(url: &Url, status: StatusCode, body: &[u8]) -> Result<Value, SsoError> {
     let document: Value = serde_json::from_slice(body).unwrap_or_default();
     let description = document["error_description"].as_str().unwrap_or_default();
     match document["error"].as_str() {
         _ if status.is_server_error() => Err(Unavailable(format!("{url} answered {status}"))),
-        Some(code) => Err(SignOnError::refused(code, description)),
+        Some(code) => Err(SsoError::rejected(code, description)),
         None if !status.is_success() => Err(Invalid(format!("{url} answered {status}"))),
         None if document.is_object() => Ok(document),
         None => Err(Invalid(format!("{url} answered with no JSON object"))),
@@ -123,8 +123,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_travel_by_tls_or_stay_on_this_machine() {
-        for (issuer, is_good) in [
+    fn requires_https_except_on_loopback() {
+        for (issuer, is_valid) in [
             ("https://id.example/realms/ml", true),
             ("http://127.0.0.1:9000", true),
             ("http://[::1]:9000", true),
@@ -135,7 +135,7 @@ mod tests {
             ("file:///etc", false),
             ("id.example", false),
         ] {
-            assert_eq!(check_issuer(issuer).is_ok(), is_good, "{issuer}");
+            assert_eq!(check_issuer(issuer).is_ok(), is_valid, "{issuer}");
         }
         let remote = "https://id.example";
         assert!(endpoint(remote, "https://keys.example/jwks").is_ok());
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_public_url_is_one_origin() {
+    fn public_url_must_be_single_origin() {
         let origin = check_public_url("https://ML.example:443/");
         assert_eq!(origin.as_deref(), Ok("https://ml.example"));
         for bad in ["https://ml.example/console", "https://one,two", "http://ml"] {
@@ -153,13 +153,13 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_provider_refuses_nobody() {
+    fn provider_failure_does_not_reject_user() {
         let url = Url::parse("https://id.example/token").unwrap();
-        let refusal = br#"{"error": "invalid_grant"}"#;
-        let answer = |status, body| document(&url, status, body).unwrap_err();
-        assert!(answer(StatusCode::BAD_REQUEST, refusal).refuses_person());
-        assert!(!answer(StatusCode::BAD_GATEWAY, refusal).refuses_person());
-        let page = document(&url, StatusCode::FORBIDDEN, b"<html>");
-        assert!(!page.unwrap_err().refuses_person());
+        let rejection = br#"{"error": "invalid_grant"}"#;
+        let error_for = |status, body| parse_response(&url, status, body).unwrap_err();
+        assert!(error_for(StatusCode::BAD_REQUEST, rejection).is_user_rejected());
+        assert!(!error_for(StatusCode::BAD_GATEWAY, rejection).is_user_rejected());
+        let page = parse_response(&url, StatusCode::FORBIDDEN, b"<html>");
+        assert!(!page.unwrap_err().is_user_rejected());
     }
 }

@@ -12,11 +12,11 @@ async fn status(platform: &Platform, secret: &str, request: &str, body: Value) -
         .0
 }
 
-async fn works(platform: &Platform, secret: &str) -> bool {
+async fn is_token_valid(platform: &Platform, secret: &str) -> bool {
     status(platform, secret, "GET /v1/whoami", Value::Null).await == 200
 }
 
-async fn create(platform: &Platform, secret: &str, user: &str, role: &str) -> String {
+async fn create_token(platform: &Platform, secret: &str, user: &str, role: &str) -> String {
     let request = json!({"user": user, "tenant": "nlp", "role": role});
     let created = platform.json("POST", "/v1/tokens", secret, &request).await;
     created["secret"].as_str().unwrap().to_owned()
@@ -30,15 +30,15 @@ async fn token_path(platform: &Platform, secret: &str) -> String {
 }
 
 #[tokio::test]
-async fn nobody_gains_rights_or_time_through_a_token() {
+async fn tokens_cannot_escalate_role_or_extend_own_lifetime() {
     let platform = Platform::start().await;
     let owner = platform.owner_in_nlp().await;
     let ada = &owner.secret;
     let eve = &platform.caller("", "eve", "nlp", TenantAdmin).await.secret;
-    let bob = &create(&platform, eve, "bob", "member").await;
-    let deputy = &create(&platform, eve, "deputy", "tenant-admin").await;
-    let shop = &create(&platform, ada, "shop", "viewer").await;
-    let script = &create(&platform, ada, "ada", "member").await;
+    let bob = &create_token(&platform, eve, "bob", "member").await;
+    let deputy = &create_token(&platform, eve, "deputy", "tenant-admin").await;
+    let shop = &create_token(&platform, ada, "shop", "viewer").await;
+    let script = &create_token(&platform, ada, "ada", "member").await;
     let (run, epoch) = platform.place(&owner).await;
     for (secret, user, tenant, role, expected) in [
         (ada, "ada", "nlp", "tenant-admin", 403),
@@ -80,19 +80,19 @@ async fn nobody_gains_rights_or_time_through_a_token() {
     let revoke = format!("DELETE {}", token_path(&platform, ada).await);
     assert_eq!(status(&platform, script, &revoke, Value::Null).await, 403);
     assert_eq!(status(&platform, eve, &revoke, Value::Null).await, 200);
-    assert!(!works(&platform, shop).await && !works(&platform, script).await);
+    assert!(!is_token_valid(&platform, shop).await && !is_token_valid(&platform, script).await);
 }
 
 #[tokio::test]
-async fn removing_a_person_ends_tokens_invitations_and_schedules() {
+async fn removing_user_disables_tokens_invitations_and_schedules() {
     let platform = Platform::start().await;
     let admin = &platform.coordinator.admin_token.clone().unwrap();
     platform.owner_in_nlp().await;
     let lea = platform.caller("", "lea", "nlp", TenantAdmin).await;
     let namesake = platform.caller("", "lea", "vision", Member).await;
-    platform.fill(&lea).await;
-    let bot = create(&platform, &lea.secret, "bot", "member").await;
-    let nested = create(&platform, &bot, "bot", "viewer").await;
+    platform.create_resources(&lea).await;
+    let bot = create_token(&platform, &lea.secret, "bot", "member").await;
+    let nested = create_token(&platform, &bot, "bot", "viewer").await;
     let invitation = platform
         .json("POST", "/v1/invitations", &lea.secret, &json!({}))
         .await;
@@ -121,7 +121,7 @@ async fn removing_a_person_ends_tokens_invitations_and_schedules() {
         assert_eq!(report["remaining_tokens"][0]["user"], "newcomer");
         assert_eq!(report["open_invitations"], json!([]));
         for secret in [&lea.secret, &bot, &nested] {
-            assert_eq!(works(&platform, secret).await, dry_run);
+            assert_eq!(is_token_valid(&platform, secret).await, dry_run);
         }
         let is_running = platform
             .coordinator
@@ -129,15 +129,15 @@ async fn removing_a_person_ends_tokens_invitations_and_schedules() {
             .read(|state| state.schedules().any(|(_, one)| one.paused.is_none()));
         assert_eq!(is_running, dry_run);
     }
-    assert!(works(&platform, &namesake.secret).await);
+    assert!(is_token_valid(&platform, &namesake.secret).await);
     // Her return revives nothing.
     platform.caller("", "lea", "nlp", TenantAdmin).await;
     assert_eq!(accept("again").await, 404);
-    assert!(!works(&platform, &nested).await);
+    assert!(!is_token_valid(&platform, &nested).await);
 }
 
 #[tokio::test]
-async fn colleagues_read_a_laptop_run_unless_it_is_private() {
+async fn local_run_is_visible_to_tenant_unless_private() {
     let platform = Platform::start().await;
     let ada = &platform.owner_in_nlp().await.secret;
     let bob = &platform.caller("", "bob", "nlp", Member).await.secret;
@@ -150,7 +150,7 @@ async fn colleagues_read_a_laptop_run_unless_it_is_private() {
         );
         status(&platform, secret, &request, record).await
     };
-    let seen = async |secret: &str| {
+    let visible_runs = async |secret: &str| {
         let list = platform
             .json("GET", "/v1/tracking", secret, &Value::Null)
             .await;
@@ -161,7 +161,7 @@ async fn colleagues_read_a_laptop_run_unless_it_is_private() {
     open(ada, 3, 1, json!({}), Some(2)).await;
     // Resuming a run does not share it.
     assert_eq!(open(ada, 2, 2, json!({}), None).await, 200);
-    assert_eq!((seen(ada).await, seen(bob).await), (3, 1));
+    assert_eq!((visible_runs(ada).await, visible_runs(bob).await), (3, 1));
     assert_eq!(open(bob, 1, 3, json!({}), None).await, 403);
     for (private, expected) in [(false, 3), (true, 1)] {
         let path = format!("/v1/tracking/{}/visibility", id(2));
@@ -169,7 +169,7 @@ async fn colleagues_read_a_laptop_run_unless_it_is_private() {
             .json("PUT", &path, ada, &json!({"private": private}))
             .await;
         assert_eq!(changed["runs"], json!([id(2), id(3)]));
-        assert_eq!(seen(bob).await, expected);
+        assert_eq!(visible_runs(bob).await, expected);
     }
     for tags in [
         json!([]),
@@ -184,5 +184,5 @@ async fn colleagues_read_a_laptop_run_unless_it_is_private() {
             )
             .await;
     }
-    assert_eq!((seen(ada).await, seen(bob).await), (5, 2));
+    assert_eq!((visible_runs(ada).await, visible_runs(bob).await), (5, 2));
 }

@@ -21,7 +21,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-const BOUND: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Platform {
     coordinator: Coordinator,
@@ -93,11 +93,11 @@ impl Platform {
 
     async fn submit(&self) -> String {
         let spec = json!({"name": "train", "command": ["true"], "tags": {"team": "nlp"}});
-        let (status, answer) = self
+        let (status, response) = self
             .admin("POST", "/v1/runs", Some(json!({"spec": spec})))
             .await;
-        assert_eq!(status, 200, "{answer}");
-        answer["run"]["id"].as_str().unwrap().to_owned()
+        assert_eq!(status, 200, "{response}");
+        response["run"]["id"].as_str().unwrap().to_owned()
     }
 
     async fn agents(&self) -> AgentServiceClient<Channel> {
@@ -111,7 +111,7 @@ impl Platform {
         )
     }
 
-    fn signed<T>(&self, message: T) -> Request<T> {
+    fn authenticated<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let value = MetadataValue::try_from(format!(
             "Bearer {}",
@@ -123,27 +123,31 @@ impl Platform {
     }
 
     /// With the key of this agent.
-    fn signed_by<T>(&self, key: &str, message: T) -> Request<T> {
-        let mut request = self.signed(message);
+    fn with_agent_key<T>(&self, key: &str, message: T) -> Request<T> {
+        let mut request = self.authenticated(message);
         let key = MetadataValue::try_from(key).unwrap();
         request.metadata_mut().insert(AGENT_KEY, key);
         request
     }
 
-    async fn agent(&self, held: Vec<MemberReport>) -> Agent {
-        self.agent_with("one", held).await.unwrap()
+    async fn agent(&self, held: Vec<MemberReport>) -> FakeAgent {
+        self.agent_with_key("one", held).await.unwrap()
     }
 
-    async fn agent_with(&self, key: &str, held: Vec<MemberReport>) -> Result<Agent, Status> {
-        self.agent_since("boot-1", key, held).await
+    async fn agent_with_key(
+        &self,
+        key: &str,
+        held: Vec<MemberReport>,
+    ) -> Result<FakeAgent, Status> {
+        self.agent_with_boot_id("boot-1", key, held).await
     }
 
-    async fn agent_since(
+    async fn agent_with_boot_id(
         &self,
         boot_id: &str,
         key: &str,
         held: Vec<MemberReport>,
-    ) -> Result<Agent, Status> {
+    ) -> Result<FakeAgent, Status> {
         let (sender, receiver) = mpsc::channel(64);
         let hello = Hello {
             node: "node-1".to_owned(),
@@ -183,9 +187,9 @@ impl Platform {
         let stream = self
             .agents()
             .await
-            .session(self.signed_by(key, ReceiverStream::new(receiver)))
+            .session(self.with_agent_key(key, ReceiverStream::new(receiver)))
             .await?;
-        let mut agent = Agent {
+        let mut agent = FakeAgent {
             sender,
             stream: stream.into_inner(),
         };
@@ -197,14 +201,14 @@ impl Platform {
     }
 }
 
-struct Agent {
+struct FakeAgent {
     sender: mpsc::Sender<AgentMessage>,
     stream: Streaming<CoordinatorMessage>,
 }
 
-impl Agent {
+impl FakeAgent {
     async fn next(&mut self) -> coordinator_message::Message {
-        let message = tokio::time::timeout(BOUND, self.stream.message())
+        let message = tokio::time::timeout(TIMEOUT, self.stream.message())
             .await
             .expect("in time");
         message
@@ -247,8 +251,8 @@ impl Agent {
     }
 
     /// Whatever was said before has been taken: messages of a session are taken in order.
-    async fn answered(&mut self) {
-        self.say(agent_message::Message::Heartbeat(Heartbeat {
+    async fn sync(&mut self) {
+        self.send(agent_message::Message::Heartbeat(Heartbeat {
             sent_boottime_us: 42,
         }))
         .await;
@@ -260,7 +264,7 @@ impl Agent {
         }
     }
 
-    async fn say(&self, message: agent_message::Message) {
+    async fn send(&self, message: agent_message::Message) {
         self.sender
             .send(AgentMessage {
                 message: Some(message),
@@ -270,7 +274,7 @@ impl Agent {
     }
 
     async fn report(&self, sequence: u64, reports: Vec<MemberReport>) {
-        self.say(agent_message::Message::Report(Report {
+        self.send(agent_message::Message::Report(Report {
             sequence,
             members: reports,
         }))
@@ -297,7 +301,7 @@ fn exited(assignment: &Assignment, code: i32) -> MemberReport {
 }
 
 #[tokio::test]
-async fn a_run_goes_from_submit_to_its_end_and_its_share_comes_back() {
+async fn finished_run_releases_its_gpu_share() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     assert!(agent.desired().await.full);
@@ -324,14 +328,14 @@ async fn a_run_goes_from_submit_to_its_end_and_its_share_comes_back() {
 }
 
 #[tokio::test]
-async fn an_end_that_was_never_acknowledged_is_believed_when_the_agent_comes_back() {
+async fn accepts_unacknowledged_exit_after_agent_reconnects() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
     let assignment = agent.assignment().await;
     drop(agent);
-    let mut back = platform.agent(vec![exited(&assignment, 0)]).await;
-    let desired = back.desired().await;
+    let mut reconnected = platform.agent(vec![exited(&assignment, 0)]).await;
+    let desired = reconnected.desired().await;
     assert!(
         desired.full && desired.upsert.is_empty(),
         "it is not started again"
@@ -345,32 +349,42 @@ async fn an_end_that_was_never_acknowledged_is_believed_when_the_agent_comes_bac
 }
 
 #[tokio::test]
-async fn a_second_agent_of_a_node_gets_neither_its_runs_nor_its_secrets() {
+async fn duplicate_agent_is_denied_runs_and_secrets() {
     let platform = platform().await;
-    let mut agent = platform.agent_with("one", Vec::new()).await.unwrap();
+    let mut agent = platform.agent_with_key("one", Vec::new()).await.unwrap();
     let run = platform.submit().await;
     let assignment = agent.assignment().await;
-    let refused = platform.agent_with("two", Vec::new()).await.err().unwrap();
-    assert_eq!(refused.code(), Code::PermissionDenied);
-    assert!(refused.message().contains("--node NAME"), "{refused}");
+    let error = platform
+        .agent_with_key("two", Vec::new())
+        .await
+        .err()
+        .unwrap();
+    assert_eq!(error.code(), Code::PermissionDenied);
+    assert!(error.message().contains("--node NAME"), "{error}");
     let secrets = GetSecretsRequest {
         key: assignment.key,
         epoch: assignment.epoch,
     };
     let mut agents = platform.agents().await;
-    let asked = agents.get_secrets(platform.signed_by("two", secrets)).await;
-    assert_eq!(asked.unwrap_err().code(), Code::PermissionDenied);
+    let result = agents
+        .get_secrets(platform.with_agent_key("two", secrets))
+        .await;
+    assert_eq!(result.unwrap_err().code(), Code::PermissionDenied);
     agents
-        .get_secrets(platform.signed_by("one", secrets))
+        .get_secrets(platform.with_agent_key("one", secrets))
         .await
         .unwrap();
-    let copied = platform.agent_since("boot-2", "one", Vec::new()).await;
+    let copied = platform
+        .agent_with_boot_id("boot-2", "one", Vec::new())
+        .await;
     assert_eq!(copied.err().unwrap().code(), Code::FailedPrecondition);
     // The first one is where it was, and comes back at once.
-    agent.answered().await;
+    agent.sync().await;
     drop(agent);
-    let back = platform.agent_with("one", vec![running(&assignment)]).await;
-    back.unwrap().answered().await;
+    let reconnected = platform
+        .agent_with_key("one", vec![running(&assignment)])
+        .await;
+    reconnected.unwrap().sync().await;
     let (_, view) = platform
         .admin("GET", &format!("/v1/runs/{run}"), None)
         .await;
@@ -378,7 +392,7 @@ async fn a_second_agent_of_a_node_gets_neither_its_runs_nor_its_secrets() {
 }
 
 #[tokio::test]
-async fn who_watches_a_run_is_told_of_its_end_and_then_that_all_it_recorded_is_here() {
+async fn watch_reports_run_end_then_journal_drained() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
@@ -398,15 +412,15 @@ async fn who_watches_a_run_is_told_of_its_end_and_then_that_all_it_recorded_is_h
         );
         let key = assignment.key;
         agent
-            .say(agent_message::Message::Drained(Drained { key }))
+            .send(agent_message::Message::Drained(Drained { key }))
             .await;
-        agent.answered().await;
+        agent.sync().await;
         let (_, view) = platform.admin("GET", &path, None).await;
         assert_eq!(view["unsent"], Value::Null);
         agent
     };
     let ((status, lines), _agent) =
-        tokio::time::timeout(BOUND, async { tokio::join!(watching, ending) })
+        tokio::time::timeout(TIMEOUT, async { tokio::join!(watching, ending) })
             .await
             .unwrap();
     assert_eq!(status, 200);
@@ -420,7 +434,7 @@ async fn who_watches_a_run_is_told_of_its_end_and_then_that_all_it_recorded_is_h
 }
 
 #[tokio::test]
-async fn a_member_of_an_older_epoch_can_write_neither_report_nor_journal() {
+async fn rejects_report_and_journal_with_wrong_epoch() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
@@ -452,52 +466,48 @@ async fn a_member_of_an_older_epoch_can_write_neither_report_nor_journal() {
         sent_us: 0,
     };
     let mut agents = platform.agents().await;
-    let refused = agents
-        .append_journal(platform.signed_by("one", append(assignment.epoch + 7)))
+    let error = agents
+        .append_journal(platform.with_agent_key("one", append(assignment.epoch + 7)))
         .await
         .unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition);
-    let taken = agents
-        .append_journal(platform.signed_by("one", append(assignment.epoch)))
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    let accepted = agents
+        .append_journal(platform.with_agent_key("one", append(assignment.epoch)))
         .await
         .unwrap()
         .into_inner();
-    assert_eq!(taken.watermark, 1);
+    assert_eq!(accepted.watermark, 1);
     let reserved = AppendJournalRequest {
         writer: "agent-1-7".to_owned(),
         ..append(assignment.epoch)
     };
-    let refused = agents
-        .append_journal(platform.signed_by("one", reserved))
+    let error = agents
+        .append_journal(platform.with_agent_key("one", reserved))
         .await
         .unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument, "another member's");
+    assert_eq!(error.code(), Code::InvalidArgument, "another member's");
     let token = serde_json::json!({"user": "node-2", "tenant": "default", "role": "agent"});
     let (_, created) = platform.admin("POST", "/v1/tokens", Some(token)).await;
-    let mut other = platform.signed_by("one", append(assignment.epoch));
+    let mut other = platform.with_agent_key("one", append(assignment.epoch));
     let bearer = format!("Bearer {}", created["secret"].as_str().unwrap());
     other
         .metadata_mut()
         .insert("authorization", MetadataValue::try_from(bearer).unwrap());
-    let refused = agents.append_journal(other).await.unwrap_err();
-    assert_eq!(
-        refused.code(),
-        Code::PermissionDenied,
-        "another node's token"
-    );
+    let error = agents.append_journal(other).await.unwrap_err();
+    assert_eq!(error.code(), Code::PermissionDenied, "another node's token");
     let elsewhere = AppendJournalRequest {
         tracked_run: "run-999".to_owned(),
         ..append(assignment.epoch)
     };
-    let refused = agents
-        .append_journal(platform.signed_by("one", elsewhere))
+    let error = agents
+        .append_journal(platform.with_agent_key("one", elsewhere))
         .await
         .unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
+    assert_eq!(error.code(), Code::InvalidArgument);
 }
 
 #[tokio::test]
-async fn a_log_is_followed_and_continued_where_a_broken_session_left_it() {
+async fn log_follow_resumes_after_agent_reconnects() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
@@ -505,7 +515,7 @@ async fn a_log_is_followed_and_continued_where_a_broken_session_left_it() {
     let path = format!("/v1/runs/{run}/logs?follow=true");
     let token = platform.coordinator.admin_token.clone().unwrap();
     let reading = platform.call("GET", &path, Some(&token), None);
-    let answering = async {
+    let responding = async {
         let request = agent.log_request().await;
         assert_eq!((request.offset, request.follow), (0, true));
         let first = LogChunk {
@@ -513,11 +523,11 @@ async fn a_log_is_followed_and_continued_where_a_broken_session_left_it() {
             content: b"epoch 1\n".to_vec(),
             ..LogChunk::default()
         };
-        agent.say(agent_message::Message::LogChunk(first)).await;
-        agent.answered().await;
+        agent.send(agent_message::Message::LogChunk(first)).await;
+        agent.sync().await;
         drop(agent);
-        let mut back = platform.agent(vec![running(&assignment)]).await;
-        let request = back.log_request().await;
+        let mut reconnected = platform.agent(vec![running(&assignment)]).await;
+        let request = reconnected.log_request().await;
         assert_eq!(request.offset, 8, "asked again from where the reader was");
         let last = LogChunk {
             request: request.request,
@@ -526,11 +536,13 @@ async fn a_log_is_followed_and_continued_where_a_broken_session_left_it() {
             end: true,
             ..LogChunk::default()
         };
-        back.say(agent_message::Message::LogChunk(last)).await;
-        back
+        reconnected
+            .send(agent_message::Message::LogChunk(last))
+            .await;
+        reconnected
     };
-    let ((status, body), _back) =
-        tokio::time::timeout(BOUND, async { tokio::join!(reading, answering) })
+    let ((status, body), _reconnected) =
+        tokio::time::timeout(TIMEOUT, async { tokio::join!(reading, responding) })
             .await
             .unwrap();
     assert_eq!(status, 200);
@@ -538,7 +550,7 @@ async fn a_log_is_followed_and_continued_where_a_broken_session_left_it() {
 }
 
 #[tokio::test]
-async fn a_reader_that_does_not_read_never_holds_back_heartbeats() {
+async fn stalled_log_reader_does_not_block_heartbeats() {
     let platform = platform().await;
     let mut agent = platform.agent(Vec::new()).await;
     let run = platform.submit().await;
@@ -547,11 +559,11 @@ async fn a_reader_that_does_not_read_never_holds_back_heartbeats() {
     let mut socket = tokio::net::TcpStream::connect(platform.coordinator.address)
         .await
         .unwrap();
-    let ask = format!(
+    let raw_request = format!(
         "GET /v1/runs/{run}/logs?follow=true HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {}\r\n\r\n",
         platform.coordinator.admin_token.clone().unwrap()
     );
-    tokio::io::AsyncWriteExt::write_all(&mut socket, ask.as_bytes())
+    tokio::io::AsyncWriteExt::write_all(&mut socket, raw_request.as_bytes())
         .await
         .unwrap();
     let request = agent.log_request().await;
@@ -563,13 +575,13 @@ async fn a_reader_that_does_not_read_never_holds_back_heartbeats() {
             content: chunk.clone(),
             ..LogChunk::default()
         };
-        agent.say(agent_message::Message::LogChunk(chunk)).await;
+        agent.send(agent_message::Message::LogChunk(chunk)).await;
     }
-    agent.answered().await;
+    agent.sync().await;
 }
 
 #[tokio::test]
-async fn a_user_s_token_opens_no_session_and_an_agent_s_token_nothing_else() {
+async fn user_and_agent_tokens_are_not_interchangeable() {
     let platform = platform().await;
     let agent_token = platform.coordinator.agent_token.clone().unwrap();
     let (status, _) = platform
@@ -583,12 +595,12 @@ async fn a_user_s_token_opens_no_session_and_an_agent_s_token_nothing_else() {
     ))
     .unwrap();
     request.metadata_mut().insert("authorization", value);
-    let refused = platform.agents().await.session(request).await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied);
+    let error = platform.agents().await.session(request).await.unwrap_err();
+    assert_eq!(error.code(), Code::PermissionDenied);
 }
 
 #[tokio::test]
-async fn nothing_listens_beyond_loopback() {
+async fn standalone_coordinator_rejects_non_loopback_address() {
     let folder = tempfile::tempdir().unwrap();
     let config = CoordinatorConfig {
         data_folder: folder.path().join("coordinator"),
@@ -599,13 +611,13 @@ async fn nothing_listens_beyond_loopback() {
         local_user: "ana".to_owned(),
         metrics: None,
     };
-    let refused = coordinator::start(config, CancellationToken::new())
+    let error = coordinator::start(config, CancellationToken::new())
         .await
         .err()
         .unwrap();
     assert!(
-        refused.to_string().contains("not a loopback address"),
-        "{refused}"
+        error.to_string().contains("not a loopback address"),
+        "{error}"
     );
     assert!(
         !folder.path().join("coordinator").exists(),
@@ -614,23 +626,23 @@ async fn nothing_listens_beyond_loopback() {
 }
 
 #[tokio::test]
-async fn who_administers_a_division_reads_what_its_teams_did_and_a_killed_script_is_over() {
+async fn parent_tenant_admin_sees_child_runs_and_final_status() {
     let platform = platform().await;
     for tenant in [
         json!({"name": "division"}),
         json!({"name": "team", "parent": "division"}),
     ] {
-        let (status, answer) = platform.admin("POST", "/v1/tenants", Some(tenant)).await;
-        assert_eq!(status, 200, "{answer}");
+        let (status, response) = platform.admin("POST", "/v1/tenants", Some(tenant)).await;
+        assert_eq!(status, 200, "{response}");
     }
     let mut agent = platform.agent(Vec::new()).await;
     let spec = json!({
         "name": "train", "command": ["true"], "tenant": "team", "tags": {"team": "nlp", "cost": "a"},
     });
-    let (status, answer) = platform
+    let (status, response) = platform
         .admin("POST", "/v1/runs", Some(json!({"spec": spec})))
         .await;
-    assert_eq!(status, 200, "{answer}");
+    assert_eq!(status, 200, "{response}");
     let assignment = agent.assignment().await;
     let append = AppendJournalRequest {
         key: assignment.key,
@@ -644,7 +656,7 @@ async fn who_administers_a_division_reads_what_its_teams_did_and_a_killed_script
     };
     let mut agents = platform.agents().await;
     agents
-        .append_journal(platform.signed_by("one", append))
+        .append_journal(platform.with_agent_key("one", append))
         .await
         .unwrap();
     agent.report(1, vec![exited(&assignment, 3)]).await;
@@ -653,9 +665,9 @@ async fn who_administers_a_division_reads_what_its_teams_did_and_a_killed_script
     let drained = Drained {
         key: assignment.key,
     };
-    agent.say(agent_message::Message::Drained(drained)).await;
-    agent.answered().await;
-    for (role, tenant, sees) in [
+    agent.send(agent_message::Message::Drained(drained)).await;
+    agent.sync().await;
+    for (role, tenant, is_visible) in [
         ("tenant-admin", "division", true),
         ("member", "division", false),
         ("tenant-admin", "default", false),
@@ -668,13 +680,25 @@ async fn who_administers_a_division_reads_what_its_teams_did_and_a_killed_script
             serde_json::from_slice(&bytes).unwrap()
         };
         let cost = read("/v1/cost?by=tenant").await;
-        assert_eq!(cost["rows"][0]["key"] == "team", sees, "{role}: {cost}");
+        assert_eq!(
+            cost["rows"][0]["key"] == "team",
+            is_visible,
+            "{role}: {cost}"
+        );
         // A tag that the run is charged by is not changed by its script.
-        for (tag, found) in [("kind=baseline", sees), ("cost=a", sees), ("cost=b", false)] {
+        for (tag, found) in [
+            ("kind=baseline", is_visible),
+            ("cost=a", is_visible),
+            ("cost=b", false),
+        ] {
             let runs = read(&format!("/v1/runs?tag={tag}")).await;
             assert_eq!(runs["runs"][0]["id"] == "run-1", found, "{role}: {tag}");
         }
         let tracked = read("/v1/tracking/run-1").await;
-        assert_eq!(tracked["status"] == "failed", sees, "{role}: {tracked}");
+        assert_eq!(
+            tracked["status"] == "failed",
+            is_visible,
+            "{role}: {tracked}"
+        );
     }
 }

@@ -2,7 +2,7 @@
 //! operation without a line in the table fails, and so does a response that shows data of another tenant.
 
 use super::table::table;
-use crate::harness::{PRIVATE, Platform, VALUE};
+use crate::harness::{ENV_VALUE, PRIVATE, Platform};
 use coordinator_api::routes::builder::Access::{Certified, Open};
 use coordinator_api::routes::table;
 use platform_spec::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
@@ -23,47 +23,47 @@ fn is_missing(path: &str) -> bool {
         "/join",
         "/invitations/accept",
     ];
-    let is_of = |part: &&str| path.contains(*part);
-    missing.iter().any(is_of) && !path.contains("/tracking/")
+    let matches_part = |part: &&str| path.contains(*part);
+    missing.iter().any(matches_part) && !path.contains("/tracking/")
 }
 
 /// A path without the names of its parameters.
-pub fn shape(path: &str) -> String {
+pub fn path_pattern(path: &str) -> String {
     let parts = path.split('/');
     let shape = parts.map(|part| if part.starts_with('{') { "*" } else { part });
     shape.collect::<Vec<_>>().join("/")
 }
 
-const CHANGES: &str = "/v1/deployments/*/";
+const DEPLOYMENT_ACTION_PREFIX: &str = "/v1/deployments/*/";
 
 #[test]
-fn the_table_says_of_every_operation_what_its_description_says() {
-    let mut lines = BTreeMap::new();
-    for (method, path, _, _, whose) in table(&Value::Null) {
-        let path = shape(path);
+fn access_table_matches_declared_access_of_every_operation() {
+    let mut rows = BTreeMap::new();
+    for (method, path, _, _, required_access) in table(&Value::Null) {
+        let path = path_pattern(path);
         // One operation is all that is done to a deployment.
-        let is_change = method == "POST" && path.starts_with(CHANGES);
+        let is_change = method == "POST" && path.starts_with(DEPLOYMENT_ACTION_PREFIX);
         let path = if is_change {
-            format!("{CHANGES}*")
+            format!("{DEPLOYMENT_ACTION_PREFIX}*")
         } else {
             path
         };
         // Further lines are of things for which something else holds.
-        lines.entry((method, path)).or_insert(whose);
+        rows.entry((method, path)).or_insert(required_access);
     }
     for (operation, _) in table::all() {
-        let told = lines.get(&(operation.method, shape(operation.path)));
+        let listed = rows.get(&(operation.method, path_pattern(operation.path)));
         let (id, access) = (operation.id, operation.access);
-        assert_eq!(told, Some(&access), "say in table() who may: {id}");
+        assert_eq!(listed, Some(&access), "say in table() who may: {id}");
     }
 }
 
 #[tokio::test]
-async fn each_role_may_do_its_own_and_reads_nothing_of_other_tenants() {
+async fn enforces_roles_and_tenant_isolation() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.clone().unwrap();
     let owner = platform.owner_in_nlp().await;
-    let things = platform.fill(&owner).await;
+    let resources = platform.create_resources(&owner).await;
     let policy = platform
         .json("GET", "/v1/policy", &admin, &Value::Null)
         .await;
@@ -92,16 +92,16 @@ async fn each_role_may_do_its_own_and_reads_nothing_of_other_tenants() {
             .caller("platform administrator", "root", "default", PlatformAdmin)
             .await,
     ];
-    for (method, template, query, body, whose) in table(&policy) {
+    for (method, template, query, body, required_access) in table(&policy) {
         let mut path = format!("{template}{query}");
-        for (name, value) in &things {
+        for (name, value) in &resources {
             path = path.replace(&format!("{{{name}}}"), value);
         }
         let body = match &body {
             Value::Null => Vec::new(),
             body => serde_json::to_vec(body).unwrap(),
         };
-        if !matches!(whose, Certified | Open) {
+        if !matches!(required_access, Certified | Open) {
             for secret in ["", "no-token"] {
                 let (status, _) = platform.send(method, &path, secret, body.clone()).await;
                 assert_eq!(status, 401, "nobody: {method} {path}");
@@ -111,27 +111,27 @@ async fn each_role_may_do_its_own_and_reads_nothing_of_other_tenants() {
             let (status, text) = platform
                 .send(method, &path, &caller.secret, body.clone())
                 .await;
-            let told = format!("{}: {method} {path} answered {status} {text}", caller.name);
-            assert!(status < 500, "{told}");
-            if caller.may(whose) {
-                assert!(status != 401 && status != 403, "{told}");
+            let context = format!("{}: {method} {path} answered {status} {text}", caller.name);
+            assert!(status < 500, "{context}");
+            if caller.is_allowed(required_access) {
+                assert!(status != 401 && status != 403, "{context}");
                 // Another caller with the right has removed it before.
                 let is_gone = method == "DELETE" || is_missing(template);
-                assert!(status != 404 || is_gone, "{told}");
-            } else if whose == Certified {
-                assert!(status >= 400, "{told}");
+                assert!(status != 404 || is_gone, "{context}");
+            } else if required_access == Certified {
+                assert!(status >= 400, "{context}");
             } else {
-                let is_refused = status == 403 || status == 404 && !is_missing(template);
-                assert!(is_refused, "{told}");
+                let is_rejected = status == 403 || status == 404 && !is_missing(template);
+                assert!(is_rejected, "{context}");
             }
-            let is_stranger = caller.tenant != "nlp" && caller.role != PlatformAdmin;
-            let tells = |text: &str, private: &str| text.to_lowercase().contains(private);
-            if status < 300 && method == "GET" && is_stranger {
-                assert!(!tells(&text, PRIVATE), "{told}");
-                assert!(!tells(&text, &things["token"]), "{told}");
+            let is_other_tenant = caller.tenant != "nlp" && caller.role != PlatformAdmin;
+            let leaks = |text: &str, private: &str| text.to_lowercase().contains(private);
+            if status < 300 && method == "GET" && is_other_tenant {
+                assert!(!leaks(&text, PRIVATE), "{context}");
+                assert!(!leaks(&text, &resources["token"]), "{context}");
             }
-            if method == "GET" && (is_stranger || caller.role == Viewer) {
-                assert!(!tells(&text, VALUE), "{told}");
+            if method == "GET" && (is_other_tenant || caller.role == Viewer) {
+                assert!(!leaks(&text, ENV_VALUE), "{context}");
             }
         }
     }

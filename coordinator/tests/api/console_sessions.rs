@@ -7,7 +7,7 @@ use platform_proto::http::CONSOLE_HEADER;
 use platform_spec::Role::Member;
 use serde_json::{Value, json};
 
-async fn ask(
+async fn send(
     platform: &Platform,
     method: &str,
     path: &str,
@@ -30,7 +30,7 @@ async fn ask(
 }
 
 #[tokio::test]
-async fn a_link_begins_one_session_whose_cookie_alone_changes_nothing() {
+async fn login_code_is_single_use_and_writes_need_csrf_header() {
     let platform = Platform::start().await;
     let caller = platform.caller("owner", "ada", "default", Member).await;
     let code = platform
@@ -38,11 +38,11 @@ async fn a_link_begins_one_session_whose_cookie_alone_changes_nothing() {
         .await;
     let begin = async || {
         let request = json!({"code": code["code"]});
-        ask(&platform, "POST", "/v1/session", &[], request).await
+        send(&platform, "POST", "/v1/session", &[], request).await
     };
-    let begun = begin().await;
-    assert_eq!(begun.status(), 200);
-    let cookie = begun.headers()[header::SET_COOKIE]
+    let response = begin().await;
+    assert_eq!(response.status(), 200);
+    let cookie = response.headers()[header::SET_COOKIE]
         .to_str()
         .unwrap()
         .to_owned();
@@ -53,9 +53,9 @@ async fn a_link_begins_one_session_whose_cookie_alone_changes_nothing() {
 
     let cookie = cookie.split(';').next().unwrap();
     let cookies = format!("other=1; {cookie}");
-    let with = [("cookie", cookies.as_str())];
+    let cookie_only = [("cookie", cookies.as_str())];
     assert_eq!(
-        ask(&platform, "GET", "/v1/whoami", &with, json!({}))
+        send(&platform, "GET", "/v1/whoami", &cookie_only, json!({}))
             .await
             .status(),
         200
@@ -67,24 +67,24 @@ async fn a_link_begins_one_session_whose_cookie_alone_changes_nothing() {
                 .iter()
                 .map(|(name, value)| (*name, value.as_str()))
                 .collect();
-            ask(platform, "POST", "/v1/login", &headers, json!({}))
+            send(platform, "POST", "/v1/login", &headers, json!({}))
                 .await
                 .status()
         }
     };
     assert_eq!(change(vec![("cookie", cookies.clone())]).await, 401);
-    let own = vec![
+    let with_csrf_header = vec![
         ("cookie", cookies.clone()),
         (CONSOLE_HEADER, "1".to_owned()),
     ];
-    assert_eq!(change(own).await, 200);
-    let ended = ask(&platform, "DELETE", "/v1/session", &[], json!({})).await;
+    assert_eq!(change(with_csrf_header).await, 200);
+    let ended = send(&platform, "DELETE", "/v1/session", &[], json!({})).await;
     assert!(
         ended.headers()[header::SET_COOKIE]
             .to_str()
             .unwrap()
             .contains("Max-Age=0")
     );
-    let wrong = ask(&platform, "POST", "/v1/session", &[], json!({"token": "x"})).await;
+    let wrong = send(&platform, "POST", "/v1/session", &[], json!({"token": "x"})).await;
     assert_eq!(wrong.status(), 401);
 }

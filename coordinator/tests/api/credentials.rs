@@ -12,7 +12,8 @@ use platform_proto::agent::agent_service_client::AgentServiceClient;
 use platform_proto::peer::BlobName;
 use platform_proto::peer::peer_service_client::PeerServiceClient;
 use platform_transport::{
-    Authority, Connector, Identity, Party, Subject, client_config, connector, join, plain_config,
+    CertificateAuthority, Connector, Identity, Party, Subject, anonymous_client_config,
+    client_config, connector, join,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -23,12 +24,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
-const NO_BLOB: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const MISSING_BLOB: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// The first coordinator of a cluster, in this process.
 struct Founder {
     coordinator: Coordinator,
-    authority: String,
+    ca: String,
     folder: tempfile::TempDir,
 }
 
@@ -39,18 +40,18 @@ struct Caller {
     token: Option<String>,
 }
 
-async fn found() -> Founder {
-    found_with(None).await
+async fn bootstrap() -> Founder {
+    bootstrap_with(None).await
 }
 
-async fn found_with(certificate: Option<Certificate>) -> Founder {
+async fn bootstrap_with(certificate: Option<Certificate>) -> Founder {
     let folder = tempfile::tempdir().unwrap();
     let data_folder = folder.path().join("coordinator");
     // Taken and let go: the address stands in the cluster's state before the coordinator listens.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let listen = free.local_addr().unwrap();
     drop(free);
-    let member = Member::found(&data_folder, &listen.to_string()).unwrap();
+    let member = Member::bootstrap(&data_folder, &listen.to_string()).unwrap();
     let config = CoordinatorConfig {
         data_folder,
         database: None,
@@ -65,14 +66,14 @@ async fn found_with(certificate: Option<Certificate>) -> Founder {
         .unwrap();
     Founder {
         coordinator,
-        authority: member.authority.certificate_pem().to_owned(),
+        ca: member.ca.certificate_pem().to_owned(),
         folder,
     }
 }
 
 impl Founder {
-    fn trusting(&self) -> Connector {
-        connector(plain_config(Some(&self.authority)).unwrap())
+    fn anonymous_connector(&self) -> Connector {
+        connector(anonymous_client_config(Some(&self.ca)).unwrap())
     }
 
     async fn http(
@@ -91,9 +92,9 @@ impl Founder {
         }
         let body = Full::new(bytes::Bytes::from(serde_json::to_vec(body).unwrap()));
         let client = Client::builder(TokioExecutor::new()).build(caller.connector.clone());
-        let answer = client.request(request.body(body).unwrap()).await.unwrap();
-        let status = answer.status();
-        let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = client.request(request.body(body).unwrap()).await.unwrap();
+        let status = response.status();
+        let bytes = response.into_body().collect().await.unwrap().to_bytes();
         (
             status,
             serde_json::from_slice(&bytes).unwrap_or(Value::Null),
@@ -108,23 +109,23 @@ impl Founder {
 
     /// What asking for a blob that nobody has gives an agent: `NotFound` for whoever may ask.
     async fn as_agent(&self, caller: &Caller) -> Code {
-        let sha256 = NO_BLOB.to_owned();
+        let sha256 = MISSING_BLOB.to_owned();
         let mut client = AgentServiceClient::new(self.channel(caller));
-        let asked = client.get_blob(GetBlobRequest { sha256 }).await;
-        asked.err().map_or(Code::Ok, |status| status.code())
+        let result = client.get_blob(GetBlobRequest { sha256 }).await;
+        result.err().map_or(Code::Ok, |status| status.code())
     }
 
     async fn as_coordinator(&self, caller: &Caller) -> Code {
-        let sha256 = NO_BLOB.to_owned();
+        let sha256 = MISSING_BLOB.to_owned();
         let mut client = PeerServiceClient::new(self.channel(caller));
-        let asked = client.get_blob(BlobName { sha256 }).await;
-        asked.err().map_or(Code::Ok, |status| status.code())
+        let result = client.get_blob(BlobName { sha256 }).await;
+        result.err().map_or(Code::Ok, |status| status.code())
     }
 
     fn administrator(&self) -> Caller {
         Caller {
             name: "administrator",
-            connector: self.trusting(),
+            connector: self.anonymous_connector(),
             token: self.coordinator.admin_token.clone(),
         }
     }
@@ -142,11 +143,11 @@ impl Founder {
             .await;
         assert_eq!(status, 200, "{created}");
         let token = created["token"].as_str().unwrap().parse().unwrap();
-        let at = self.coordinator.address.to_string();
-        let (key, answer) = join(&at, &token, None, None, 1).await.unwrap();
-        let again = join(&at, &token, None, None, 1).await;
+        let address = self.coordinator.address.to_string();
+        let (key, response) = join(&address, &token, None, None, 1).await.unwrap();
+        let again = join(&address, &token, None, None, 1).await;
         assert!(again.is_err(), "a join token lets in one key");
-        let identity = Identity::new(&answer.authority, &answer.certificate, &key).unwrap();
+        let identity = Identity::new(&response.authority, &response.certificate, &key).unwrap();
         Caller {
             name: "agent",
             connector: connector(client_config(&identity).unwrap()),
@@ -155,16 +156,21 @@ impl Founder {
     }
 }
 
-fn certified(authority: &Authority, name: &'static str, party: Party, credential: &str) -> Caller {
-    let request = platform_transport::Request::new().unwrap();
+fn caller_with_certificate(
+    ca: &CertificateAuthority,
+    name: &'static str,
+    party: Party,
+    credential: &str,
+) -> Caller {
+    let request = platform_transport::SigningRequest::new().unwrap();
     let subject = Subject {
         party,
         credential: credential.to_owned(),
     };
-    let certificate = authority
-        .certify(&request.request_pem, &subject, &[], SystemTime::now())
+    let certificate = ca
+        .issue(&request.request_pem, &subject, &[], SystemTime::now())
         .unwrap();
-    let identity = Identity::new(authority.certificate_pem(), &certificate, &request.key_pem);
+    let identity = Identity::new(ca.certificate_pem(), &certificate, &request.key_pem);
     Caller {
         name,
         connector: connector(client_config(&identity.unwrap()).unwrap()),
@@ -173,14 +179,14 @@ fn certified(authority: &Authority, name: &'static str, party: Party, credential
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_credential_opens_what_is_its_own_and_nothing_else() {
-    let founder = found().await;
+async fn each_credential_grants_only_its_own_apis() {
+    let founder = bootstrap().await;
     let member = Member::load(&founder.folder.path().join("coordinator"))
         .unwrap()
         .unwrap();
     let anonymous = Caller {
         name: "anonymous",
-        connector: founder.trusting(),
+        connector: founder.anonymous_connector(),
         token: None,
     };
     let coordinator = Caller {
@@ -189,19 +195,15 @@ async fn each_credential_opens_what_is_its_own_and_nothing_else() {
         token: None,
     };
     // Certified by the right authority, for a credential that the cluster never gave or has revoked.
-    let stranger = certified(
-        &member.authority,
+    let unknown_agent = caller_with_certificate(
+        &member.ca,
         "stranger",
         Party::Agent("node-8".to_owned()),
         "x",
     );
-    let former = certified(
-        &member.authority,
-        "former coordinator",
-        Party::Coordinator(9),
-        "x",
-    );
-    let announcement = json!({"address": member.card.address, "feature_level": 1});
+    let former =
+        caller_with_certificate(&member.ca, "former coordinator", Party::Coordinator(9), "x");
+    let announcement = json!({"address": member.info.address, "feature_level": 1});
     let renewal = json!({"certificate_request": "not one"});
     // Runs, an agent's blob, a coordinator's blob, a new certificate, announcing oneself.
     let table = [
@@ -238,7 +240,7 @@ async fn each_credential_opens_what_is_its_own_and_nothing_else() {
             200,
         ),
         (
-            stranger,
+            unknown_agent,
             401,
             Code::Unauthenticated,
             Code::Unauthenticated,
@@ -278,21 +280,21 @@ async fn each_credential_opens_what_is_its_own_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn browsers_are_shown_a_certificate_that_they_trust_and_machines_the_clusters_own() {
-    let company = Authority::new(SystemTime::now()).unwrap();
-    let request = platform_transport::Request::new().unwrap();
+async fn serves_custom_certificate_to_browsers_and_cluster_certificate_to_nodes() {
+    let company = CertificateAuthority::new(SystemTime::now()).unwrap();
+    let request = platform_transport::SigningRequest::new().unwrap();
     let subject = Subject {
         credential: "web".to_owned(),
         party: Party::Coordinator(1),
     };
     let hosts = ["platform.example".to_owned()];
-    let chain = company.certify(&request.request_pem, &subject, &hosts, SystemTime::now());
-    let founder = found_with(Some(Certificate {
+    let chain = company.issue(&request.request_pem, &subject, &hosts, SystemTime::now());
+    let founder = bootstrap_with(Some(Certificate {
         chain: chain.unwrap(),
         key: request.key_pem,
     }))
     .await;
-    let trust = plain_config(Some(company.certificate_pem())).unwrap();
+    let trust = anonymous_client_config(Some(company.certificate_pem())).unwrap();
     let socket = TcpStream::connect(founder.coordinator.address).await;
     let browser = TlsConnector::from(Arc::new(trust))
         .connect("platform.example".try_into().unwrap(), socket.unwrap())
@@ -306,8 +308,8 @@ async fn browsers_are_shown_a_certificate_that_they_trust_and_machines_the_clust
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_agent_is_refused_at_once_whatever_certificate_it_shows() {
-    let founder = found().await;
+async fn rejects_revoked_agent_despite_valid_certificate() {
+    let founder = bootstrap().await;
     let agent = founder.agent("node-7").await;
     assert_eq!(founder.as_agent(&agent).await, Code::NotFound);
     let path = "/v1/cluster/agents/node-7";
@@ -319,20 +321,25 @@ async fn a_revoked_agent_is_refused_at_once_whatever_certificate_it_shows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_coordinator_that_stands_still_is_passed_by() {
-    let founder = found().await;
+async fn client_skips_unresponsive_coordinator() {
+    let founder = bootstrap().await;
     // Its machine takes connections, and nobody ever speaks on them.
-    let still = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let addresses = [still.local_addr().unwrap(), founder.coordinator.address]
-        .map(|address| format!("https://{address}").parse().unwrap());
+    let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let addresses = [
+        unresponsive.local_addr().unwrap(),
+        founder.coordinator.address,
+    ]
+    .map(|address| format!("https://{address}").parse().unwrap());
     // With this connect timeout, a client that waited for the first one would never reach the second.
-    let connector = founder.trusting().within(Duration::from_secs(3_600));
+    let connector = founder
+        .anonymous_connector()
+        .with_timeout(Duration::from_secs(3_600));
     let caller = Caller {
-        connector: connector.to_any_of(addresses.to_vec()),
+        connector: connector.with_addresses(addresses.to_vec()),
         ..founder.administrator()
     };
-    let asked = founder.http(&caller, Method::GET, "/v1/whoami", &Value::Null);
-    let (status, _) = tokio::time::timeout(Duration::from_secs(60), asked)
+    let result = founder.http(&caller, Method::GET, "/v1/whoami", &Value::Null);
+    let (status, _) = tokio::time::timeout(Duration::from_secs(60), result)
         .await
         .expect("the other one answers");
     assert_eq!(status, 200);

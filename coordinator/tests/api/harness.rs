@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 /// A word in everything that only the tenant nlp may read.
 pub const PRIVATE: &str = "classified";
 /// The value of an environment variable, which viewers may not read.
-pub const VALUE: &str = "for-members";
+pub const ENV_VALUE: &str = "for-members";
 
 pub struct Caller {
     pub name: &'static str,
@@ -95,9 +95,9 @@ impl Platform {
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::AUTHORIZATION, format!("Bearer {secret}"));
         let request = request.body(Full::from(body)).unwrap();
-        let answer = self.client.request(request).await.unwrap();
-        let status = answer.status().as_u16();
-        let mut body = answer.into_body();
+        let response = self.client.request(request).await.unwrap();
+        let status = response.status().as_u16();
+        let mut body = response.into_body();
         let mut read = Vec::new();
         if path.ends_with("/logs") && status == 200 {
             // The response would wait for the agent of the node, which does not run here.
@@ -168,12 +168,12 @@ impl Platform {
     pub fn run_token(&self, run: RunId, epoch: Epoch) -> String {
         let folder = self.folder.path().join("coordinator");
         let material =
-            coordinator_services::credentials::encryption::material(None, &folder).unwrap();
+            coordinator_services::credentials::encryption::key_material(None, &folder).unwrap();
         RunTokens::new(&material).token(run.0, epoch.0)
     }
 
     /// Creates everything that paths of the API can name. `owner` creates what a member can.
-    pub async fn fill(&self, owner: &Caller) -> BTreeMap<&'static str, String> {
+    pub async fn create_resources(&self, owner: &Caller) -> BTreeMap<&'static str, String> {
         let admin = self.coordinator.admin_token.clone().unwrap();
         let secret = &owner.secret;
         let sha256 = address(PRIVATE.as_bytes());
@@ -181,7 +181,7 @@ impl Platform {
         let stored = self.send("PUT", &path, secret, PRIVATE.into()).await;
         assert_eq!(stored.0, 201, "{stored:?}");
         let spec = json!({
-            "name": PRIVATE, "command": ["cat", PRIVATE], "environment": {"KEY": VALUE}, "tags": {"team": PRIVATE},
+            "name": PRIVATE, "command": ["cat", PRIVATE], "environment": {"KEY": ENV_VALUE}, "tags": {"team": PRIVATE},
             "launch": {"pipeline": PRIVATE},
         });
         let triggers = json!({"after_pipeline": "other", "time_zone": "UTC", "most_failures": 3});
@@ -198,9 +198,9 @@ impl Platform {
         let array = json!({"spec": spec, "array": "0-1"});
         let array = self.json("POST", "/v1/runs", secret, &array).await["array"]["id"].clone();
         let run = run.as_str().unwrap().to_owned();
-        let outside = format!("local-{}", "0".repeat(26));
+        let local_run = format!("local-{}", "0".repeat(26));
         let file = json!({"path": PRIVATE, "sha256": sha256, "size_bytes": PRIVATE.len()});
-        for (tracked, model) in [(&run, "churn"), (&outside, "fraud")] {
+        for (tracked, model) in [(&run, "churn"), (&local_run, "fraud")] {
             let mut artifact = file.clone();
             artifact["s"] = json!(2);
             artifact["k"] = json!("artifact");
@@ -234,7 +234,7 @@ impl Platform {
         BTreeMap::from([
             ("run", run),
             ("array", array.as_str().unwrap().to_owned()),
-            ("outside", outside),
+            ("outside", local_run),
             ("sha256", sha256),
             ("token", spare["token"]["id"].as_str().unwrap().to_owned()),
             ("tenant", "nlp".to_owned()),

@@ -1,6 +1,6 @@
 //! Whether the API describes all of itself, and in words that help.
 
-use crate::authorization::shape;
+use crate::authorization::path_pattern;
 use crate::harness::Platform;
 use axum::http::{Request, header};
 use coordinator_api::reference;
@@ -17,7 +17,7 @@ const RELEASED: &str = "../tests/released/surface.json";
 const TYPES: &str = "../proto/src/http";
 
 /// Methods by path.
-fn described() -> BTreeMap<String, BTreeSet<String>> {
+fn documented() -> BTreeMap<String, BTreeSet<String>> {
     let document = document(table::all());
     let paths = document["paths"].as_object().unwrap().iter();
     let methods = |methods: &Value| {
@@ -30,39 +30,39 @@ fn described() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[tokio::test]
-async fn the_server_has_the_operations_that_are_described() {
+async fn server_routes_match_openapi_document() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.clone().unwrap();
-    for (path, methods) in described() {
+    for (path, methods) in documented() {
         let address = platform.coordinator.address;
         // No route takes it, so each answers with what it takes.
         let request = Request::patch(format!(
             "http://{address}{}",
-            shape(&path).replace('*', "x")
+            path_pattern(&path).replace('*', "x")
         ))
         .header(header::AUTHORIZATION, format!("Bearer {admin}"));
         let request = request.body(Full::default()).unwrap();
-        let answer = platform.client.request(request).await.unwrap();
-        let allowed = answer.headers().get(header::ALLOW);
+        let response = platform.client.request(request).await.unwrap();
+        let allowed = response.headers().get(header::ALLOW);
         let allowed = allowed.map_or("", |allowed| allowed.to_str().unwrap());
-        let taken = allowed.split(',').filter(|method| *method != "HEAD");
+        let supported = allowed.split(',').filter(|method| *method != "HEAD");
         assert_eq!(
-            taken.map(str::to_owned).collect::<BTreeSet<_>>(),
+            supported.map(str::to_owned).collect::<BTreeSet<_>>(),
             methods,
             "{path}"
         );
     }
     let secret = platform.coordinator.admin_token.as_deref().unwrap();
-    let told = platform.json("GET", "/v1/openapi.json", secret, &Value::Null);
-    assert_eq!(told.await, document(table::all()));
+    let served = platform.json("GET", "/v1/openapi.json", secret, &Value::Null);
+    assert_eq!(served.await, document(table::all()));
 }
 
 #[test]
-fn every_route_of_the_last_release_is_described() {
+fn documents_every_released_route() {
     let released: Value = serde_json::from_str(&read_to_string(RELEASED).unwrap()).unwrap();
-    let described: BTreeMap<String, BTreeSet<String>> = described()
+    let documented: BTreeMap<String, BTreeSet<String>> = documented()
         .into_iter()
-        .map(|(path, methods)| (shape(&path), methods))
+        .map(|(path, methods)| (path_pattern(&path), methods))
         .collect();
     // MLflow documents its own API. tests/released/check-surface checks that those routes exist.
     let is_mlflow = |path: &str| {
@@ -72,7 +72,7 @@ fn every_route_of_the_last_release_is_described() {
     for (path, methods) in routes.filter(|(path, _)| !is_mlflow(path)) {
         for method in methods.as_array().unwrap() {
             let method = method.as_str().unwrap();
-            let methods = described.get(&shape(path));
+            let methods = documented.get(&path_pattern(path));
             assert!(
                 methods.is_some_and(|all| all.contains(method)),
                 "{method} {path}"
@@ -82,11 +82,11 @@ fn every_route_of_the_last_release_is_described() {
 }
 
 #[test]
-fn every_type_of_a_request_or_response_is_described() {
+fn documents_every_request_and_response_type() {
     let document = document(table::all());
     let schemas = document["components"]["schemas"].as_object().unwrap();
     // The first is a wrapper whose fields the reports have themselves, the second a file.
-    let other = ["FromBooks", "FileList"];
+    let exempt = ["FromBooks", "FileList"];
     let mut paths = vec![std::path::PathBuf::from(TYPES)];
     while let Some(path) = paths.pop() {
         if let Ok(entries) = path.read_dir() {
@@ -98,15 +98,15 @@ fn every_type_of_a_request_or_response_is_described() {
             let rest = line.strip_prefix("pub struct ")?;
             rest.split(|letter: char| !letter.is_alphanumeric()).next()
         });
-        for name in names.filter(|name| !other.contains(name)) {
+        for name in names.filter(|name| !exempt.contains(name)) {
             assert!(schemas.contains_key(name), "{name} is in no operation");
         }
     }
 }
 
 #[test]
-fn everything_is_explained_and_nothing_refers_to_what_is_not_there() {
-    fn is_explained(part: &Value) -> bool {
+fn openapi_has_descriptions_and_no_dangling_references() {
+    fn has_description(part: &Value) -> bool {
         let text = part["description"].as_str().unwrap_or_default();
         // Links of the code mean nothing to users.
         text.len() > 3 && !text.contains("[`")
@@ -130,35 +130,42 @@ fn everything_is_explained_and_nothing_refers_to_what_is_not_there() {
     check_references(&document, &document);
     let none = Map::new();
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
-        assert!(is_explained(schema), "{name}");
+        assert!(has_description(schema), "{name}");
         for (field, schema) in schema["properties"].as_object().unwrap_or(&none) {
-            assert!(is_explained(schema), "{name}.{field}");
+            assert!(has_description(schema), "{name}.{field}");
         }
     }
     let mut ids = BTreeSet::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
-            let place = format!("{method} {path}");
-            assert!(ids.insert(operation["operationId"].to_string()), "{place}");
+            let context = format!("{method} {path}");
+            assert!(
+                ids.insert(operation["operationId"].to_string()),
+                "{context}"
+            );
             assert!(
                 operation["summary"]
                     .as_str()
                     .is_some_and(|text| text.len() > 3),
-                "{place}"
+                "{context}"
             );
             let named = path.matches('{').count();
             let parameters = operation["parameters"].as_array().unwrap();
             let in_path = parameters.iter().filter(|one| one["in"] == "path");
-            assert_eq!(in_path.count(), named, "{place}");
+            assert_eq!(in_path.count(), named, "{context}");
             for parameter in parameters {
-                assert!(is_explained(parameter), "{place}: {}", parameter["name"]);
+                assert!(
+                    has_description(parameter),
+                    "{context}: {}",
+                    parameter["name"]
+                );
             }
         }
     }
 }
 
 #[test]
-fn the_reference_page_is_the_description() {
+fn http_reference_page_is_up_to_date() {
     assert!(
         read_to_string(PAGE).unwrap_or_default() == reference(),
         "docs/reference/http.md is old; run: platform reference --http > docs/reference/http.md"

@@ -8,15 +8,15 @@ use platform_spec::Role::{Member, PlatformAdmin, TenantAdmin};
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn a_hash_opens_no_blob_to_who_has_not_uploaded_it() {
+async fn knowing_hash_does_not_grant_blob_access() {
     let platform = Platform::start().await;
     let owner = platform.owner_in_nlp().await;
-    let stranger = platform.caller("stranger", "max", "vision", Member).await;
-    let sha256 = platform.fill(&owner).await["sha256"].clone();
+    let outsider = platform.caller("stranger", "max", "vision", Member).await;
+    let sha256 = platform.create_resources(&owner).await["sha256"].clone();
     let blob = format!("/v1/blobs/{sha256}");
     let read = async || {
         platform
-            .send("GET", &blob, &stranger.secret, Vec::new())
+            .send("GET", &blob, &outsider.secret, Vec::new())
             .await
             .0
     };
@@ -24,7 +24,7 @@ async fn a_hash_opens_no_blob_to_who_has_not_uploaded_it() {
         let spec = json!({"name": "x", "command": ["cat"], "tags": {"team": "a"}, "source_sha256": sha256});
         let body = serde_json::to_vec(&json!({"spec": spec})).unwrap();
         platform
-            .send("POST", "/v1/runs", &stranger.secret, body)
+            .send("POST", "/v1/runs", &outsider.secret, body)
             .await
             .0
     };
@@ -38,7 +38,7 @@ async fn a_hash_opens_no_blob_to_who_has_not_uploaded_it() {
         let run = format!("local-{}", "1".repeat(26));
         let path = format!("/v1/tracking/{run}/journal?writer=w-000000000000000{writer}");
         let lines = format!("{model}\n{artifact}\n").into_bytes();
-        let (status, text) = platform.send("POST", &path, &stranger.secret, lines).await;
+        let (status, text) = platform.send("POST", &path, &outsider.secret, lines).await;
         assert_eq!(status, 200, "{text}");
         text.matches("were not uploaded").count()
     };
@@ -50,7 +50,7 @@ async fn a_hash_opens_no_blob_to_who_has_not_uploaded_it() {
     // Nobody learns that the blob exists: other bytes are refused, and the right ones are accepted as if they were new.
     let put = async |bytes: &str| {
         let bytes = bytes.as_bytes().to_vec();
-        platform.send("PUT", &blob, &stranger.secret, bytes).await.0
+        platform.send("PUT", &blob, &outsider.secret, bytes).await.0
     };
     assert_eq!(put("guessed").await, 400);
     assert_eq!(read().await, 404);
@@ -62,7 +62,7 @@ async fn a_hash_opens_no_blob_to_who_has_not_uploaded_it() {
 }
 
 #[tokio::test]
-async fn a_models_name_belongs_to_the_tenant_that_registered_it_first() {
+async fn model_name_belongs_to_first_registering_tenant() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.clone().unwrap();
     for tenant in ["blue", "red"] {
@@ -78,15 +78,15 @@ async fn a_models_name_belongs_to_the_tenant_that_registered_it_first() {
         });
         let lines = format!("{record}\n").into_bytes();
         let (_, text) = platform.send("POST", &path, &caller.secret, lines).await;
-        let answer: Value = serde_json::from_str(&text).unwrap();
-        answer["results"][0].clone()
+        let response: Value = serde_json::from_str(&text).unwrap();
+        response["results"][0].clone()
     };
     assert_eq!(register(&blue, 1, "churn").await["version"], 1);
-    let refused = register(&red, 2, "churn").await;
-    let why = refused["error"].as_str().unwrap();
+    let rejected = register(&red, 2, "churn").await;
+    let reason = rejected["error"].as_str().unwrap();
     assert!(
-        why.contains("belongs to tenant blue") && why.contains("another name"),
-        "{why}"
+        reason.contains("belongs to tenant blue") && reason.contains("another name"),
+        "{reason}"
     );
     assert_eq!(
         register(&blue, 3, "churn").await["version"],
@@ -95,19 +95,19 @@ async fn a_models_name_belongs_to_the_tenant_that_registered_it_first() {
     );
     assert_eq!(register(&red, 4, "churn-red").await["version"], 1);
     // Everybody can read the names of models. Only the tenant can read the content of a version.
-    let seen = async |caller: &Caller| {
+    let manifest_for = async |caller: &Caller| {
         let model = platform.json("GET", "/v1/models/churn", &caller.secret, &Value::Null);
         let model = model.await;
         assert_eq!(model["tenant"], "blue");
         assert_eq!(model["versions"].as_array().unwrap().len(), 2);
         model["versions"][0]["manifest"].clone()
     };
-    assert_eq!(seen(&blue).await, json!({"note": "churn"}));
-    assert_eq!(seen(&red).await, json!({}));
+    assert_eq!(manifest_for(&blue).await, json!({"note": "churn"}));
+    assert_eq!(manifest_for(&red).await, json!({}));
 }
 
 #[tokio::test]
-async fn an_answer_that_goes_on_ends_with_the_token_that_asked() {
+async fn revoking_token_aborts_its_streaming_responses() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.clone().unwrap();
     let token = json!({"user": "ada", "tenant": "default", "role": "member"});
@@ -117,30 +117,30 @@ async fn an_answer_that_goes_on_ends_with_the_token_that_asked() {
     let run = json!({"spec": spec});
     let run = platform.json("POST", "/v1/runs", secret, &run).await["run"]["id"].clone();
     let run = run.as_str().unwrap();
-    let mut answers = Vec::new();
-    for what in ["watch", "logs?follow=true"] {
+    let mut responses = Vec::new();
+    for endpoint in ["watch", "logs?follow=true"] {
         let uri = format!(
-            "http://{}/v1/runs/{run}/{what}",
+            "http://{}/v1/runs/{run}/{endpoint}",
             platform.coordinator.address
         );
         let request = Request::get(uri).header(header::AUTHORIZATION, format!("Bearer {secret}"));
         let request = request.body(Full::default()).unwrap();
-        let answer = platform.client.request(request).await.unwrap();
-        assert_eq!(answer.status(), 200);
-        answers.push(answer.into_body());
+        let response = platform.client.request(request).await.unwrap();
+        assert_eq!(response.status(), 200);
+        responses.push(response.into_body());
     }
     let path = format!("/v1/tokens/{}", created["token"]["id"].as_str().unwrap());
     platform.json("DELETE", &path, &admin, &Value::Null).await;
-    for body in answers {
+    for body in responses {
         // The response breaks off instead of ending, so that the client asks again.
         assert!(body.collect().await.is_err());
     }
-    let asked_again = platform.send("GET", "/v1/whoami", secret, Vec::new()).await;
-    assert_eq!(asked_again.0, 401);
+    let retried = platform.send("GET", "/v1/whoami", secret, Vec::new()).await;
+    assert_eq!(retried.0, 401);
 }
 
 #[tokio::test]
-async fn who_administers_a_division_reads_the_models_of_its_teams() {
+async fn parent_tenant_admin_reads_child_tenant_models() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.clone().unwrap();
     for tenant in [
@@ -150,12 +150,12 @@ async fn who_administers_a_division_reads_the_models_of_its_teams() {
         platform.json("POST", "/v1/tenants", &admin, &tenant).await;
     }
     let owner = platform.caller("owner", "ada", "nlp", Member).await;
-    let head = platform.caller("head", "eve", "research", TenantAdmin);
-    let head = head.await;
+    let parent_admin = platform.caller("head", "eve", "research", TenantAdmin);
+    let parent_admin = parent_admin.await;
     let colleague = platform.caller("colleague", "bob", "research", Member);
     let colleague = colleague.await;
-    let sha256 = platform.fill(&owner).await["sha256"].clone();
-    for (caller, hidden, status) in [(&head, false, 200), (&colleague, true, 404)] {
+    let sha256 = platform.create_resources(&owner).await["sha256"].clone();
+    for (caller, hidden, status) in [(&parent_admin, false, 200), (&colleague, true, 404)] {
         let secret = &caller.secret;
         let model = platform.json("GET", "/v1/models/churn", secret, &Value::Null);
         let is_hidden = model.await["contents_hidden"].as_bool();
@@ -167,7 +167,7 @@ async fn who_administers_a_division_reads_the_models_of_its_teams() {
 }
 
 #[tokio::test]
-async fn a_run_speaks_for_who_submitted_it_and_not_for_an_administrator_of_their_name() {
+async fn run_token_depends_on_submitter_not_same_named_admin() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.clone().unwrap();
     let tenant = json!({"name": "nlp"});
@@ -177,38 +177,41 @@ async fn a_run_speaks_for_who_submitted_it_and_not_for_an_administrator_of_their
         .caller("namesake", "ada", "default", PlatformAdmin)
         .await;
     let (run, epoch) = platform.place(&owner).await;
-    let material = coordinator_services::credentials::encryption::material(
+    let material = coordinator_services::credentials::encryption::key_material(
         None,
         &platform.folder.path().join("coordinator"),
     );
     let token = RunTokens::new(&material.unwrap()).token(run.0, epoch.0);
-    let asked = async || {
+    let whoami_status = async || {
         platform
             .send("GET", "/v1/whoami", &token, Vec::new())
             .await
             .0
     };
-    assert_eq!(asked().await, 200);
+    assert_eq!(whoami_status().await, 200);
     let own = platform.json("GET", "/v1/whoami", &owner.secret, &Value::Null);
     let own = format!("/v1/tokens/{}", own.await["token"].as_str().unwrap());
     platform.json("DELETE", &own, &admin, &Value::Null).await;
-    assert_eq!(asked().await, 401);
+    assert_eq!(whoami_status().await, 401);
 }
 
 #[tokio::test]
-async fn who_revokes_the_machines_own_token_is_let_in_after_a_restart() {
+async fn revoked_local_admin_token_is_replaced_on_restart() {
     let platform = Platform::start().await;
     let admin = platform.coordinator.admin_token.clone().unwrap();
     let own = platform.json("GET", "/v1/whoami", &admin, &Value::Null);
     let own = format!("/v1/tokens/{}", own.await["token"].as_str().unwrap());
     platform.json("DELETE", &own, &admin, &Value::Null).await;
     let platform = platform.restarted().await;
-    let ask = async |secret: &str| {
+    let whoami_status = async |secret: &str| {
         platform
             .send("GET", "/v1/whoami", secret, Vec::new())
             .await
             .0
     };
     let new = platform.coordinator.admin_token.clone().unwrap();
-    assert_eq!((ask(&admin).await, ask(&new).await), (401, 200));
+    assert_eq!(
+        (whoami_status(&admin).await, whoami_status(&new).await),
+        (401, 200)
+    );
 }

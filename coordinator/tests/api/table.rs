@@ -8,9 +8,9 @@ use platform_spec::Role::{self, Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::{Value, json};
 
 /// Method, path, query, body, and who may call it.
-pub type Line = (&'static str, &'static str, &'static str, Value, Access);
+pub type AccessRow = (&'static str, &'static str, &'static str, Value, Access);
 
-pub fn table(policy: &Value) -> Vec<Line> {
+pub fn table(policy: &Value) -> Vec<AccessRow> {
     let none = || Value::Null;
     let dry = || json!({"dry_run": true});
     let spec = json!({"name": "x", "command": ["true"], "tags": {"team": "nlp"}});
@@ -28,10 +28,11 @@ pub fn table(policy: &Value) -> Vec<Line> {
     let step = json!({"pipeline": "p", "function": "f", "name": "f", "key": "k", "code": "c", "command": ["true"]});
     let decision = json!({"pipeline": "p", "model": "churn", "version": 1});
     let triggers = json!({"after_pipeline": "other", "time_zone": "UTC", "most_failures": 3});
-    let of_nlp = json!({"name": "x", "command": ["true"], "tags": {"team": "a"}, "tenant": "nlp"});
-    let schedule = json!({"spec": of_nlp, "triggers": triggers, "dry_run": true});
+    let nlp_spec =
+        json!({"name": "x", "command": ["true"], "tags": {"team": "a"}, "tenant": "nlp"});
+    let schedule = json!({"spec": nlp_spec, "triggers": triggers, "dry_run": true});
     let (one_schedule, in_nlp) = ("/v1/schedules/{schedule}", "?tenant=nlp");
-    let (channel, of_team) = ("/v1/notifications/channels/{channel}", "?owner=team");
+    let (channel, team_query) = ("/v1/notifications/channels/{channel}", "?owner=team");
     let (channels, test) = (
         "/v1/notifications/channels",
         "/v1/notifications/channels/{channel}/test",
@@ -222,13 +223,13 @@ pub fn table(policy: &Value) -> Vec<Line> {
         ("GET", channels, "", none(), Anyone(Viewer)),
         ("GET", channels, "?all=true", none(), admins),
         ("PUT", channel, "", mailbox(), Anyone(Viewer)),
-        ("PUT", channel, of_team, mailbox(), admins),
+        ("PUT", channel, team_query, mailbox(), admins),
         ("GET", channel, "", none(), Anyone(Viewer)),
         ("GET", channel, "?owner=ana@nlp", none(), admins),
         ("POST", test, "", none(), Anyone(Viewer)),
-        ("POST", test, of_team, none(), admins),
+        ("POST", test, team_query, none(), admins),
         ("DELETE", channel, "", none(), Anyone(Viewer)),
-        ("DELETE", channel, of_team, none(), admins),
+        ("DELETE", channel, team_query, none(), admins),
         ("GET", "/v1/notifications/settings", "", none(), admins),
         ("PUT", mail_server, "", no_server, admins),
         ("DELETE", mail_server, "", none(), admins),
@@ -715,12 +716,12 @@ pub fn table(policy: &Value) -> Vec<Line> {
 }
 
 impl Caller {
-    pub fn may(&self, whose: Access) -> bool {
-        let is_of_tenant = self.tenant == "nlp" || self.role == PlatformAdmin;
-        match whose {
-            Anyone(lowest) => self.role.includes(lowest),
-            Tenant(lowest) => is_of_tenant && self.role.includes(lowest),
-            Owner => is_of_tenant && (self.name == "owner" || self.role.includes(TenantAdmin)),
+    pub fn is_allowed(&self, access: Access) -> bool {
+        let in_tenant = self.tenant == "nlp" || self.role == PlatformAdmin;
+        match access {
+            Anyone(min_role) => self.role.includes(min_role),
+            Tenant(min_role) => in_tenant && self.role.includes(min_role),
+            Owner => in_tenant && (self.name == "owner" || self.role.includes(TenantAdmin)),
             User => self.name == "owner" || self.role == PlatformAdmin,
             Gateways => self.role == Role::Gateway,
             Certified | OwnRun => false,

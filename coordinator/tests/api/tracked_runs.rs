@@ -3,11 +3,11 @@
 use crate::harness::Platform;
 use coordinator_core::commands::{self, Command};
 use platform_spec::Role::Member;
-use platform_spec::{MemberKey, NodeName};
+use platform_spec::{NodeName, RankKey};
 use serde_json::{Value, json};
 
 /// Loses the node as a new leader does that has never heard of it.
-async fn lose_node(platform: &Platform, unsent: impl IntoIterator<Item = MemberKey>) {
+async fn lose_node(platform: &Platform, unsent: impl IntoIterator<Item = RankKey>) {
     let node = NodeName::new("node-1").unwrap();
     let commands = [
         Command::NoteUnsent(commands::NoteUnsent {
@@ -29,7 +29,7 @@ async fn lose_node(platform: &Platform, unsent: impl IntoIterator<Item = MemberK
 }
 
 #[tokio::test]
-async fn a_run_that_lost_its_node_and_waits_for_another_is_not_over() {
+async fn run_requeued_after_node_loss_is_tracked_as_running() {
     let platform = Platform::start().await;
     let owner = platform.caller("owner", "ada", "default", Member).await;
     let (run, _) = platform.place(&owner).await;
@@ -55,29 +55,29 @@ async fn a_run_that_lost_its_node_and_waits_for_another_is_not_over() {
 }
 
 #[tokio::test]
-async fn what_a_dead_node_has_not_sent_is_told_after_the_coordinator_has_started_anew() {
+async fn reports_unsent_data_of_lost_node_after_restart() {
     let platform = Platform::start().await;
     let owner = platform.caller("owner", "ada", "default", Member).await;
     let (run, _) = platform.place(&owner).await;
-    let member = MemberKey {
+    let rank = RankKey {
         run,
         attempt: 1,
         member: 0,
     };
-    lose_node(&platform, [member]).await;
+    lose_node(&platform, [rank]).await;
     let cancel = format!("/v1/runs/{run}/cancel");
     platform
         .json("POST", &cancel, &owner.secret, &json!({}))
         .await;
     let platform = platform.restarted().await;
-    let ask = async |path: &str| {
+    let get = async |path: &str| {
         platform
             .json("GET", path, &owner.secret, &Value::Null)
             .await
     };
-    let unsent = ask(&format!("/v1/runs/{run}")).await["unsent"].clone();
+    let unsent = get(&format!("/v1/runs/{run}")).await["unsent"].clone();
     assert_eq!(unsent, json!([{"node": "node-1", "is_lost": true}]));
-    let node = ask("/v1/nodes/node-1").await;
-    let why = node["reason"].as_str().unwrap();
-    assert!(why.ends_with(&format!("logs of {run}")), "{why}");
+    let node = get("/v1/nodes/node-1").await;
+    let reason = node["reason"].as_str().unwrap();
+    assert!(reason.ends_with(&format!("logs of {run}")), "{reason}");
 }

@@ -11,22 +11,22 @@ use std::time::Instant;
 
 const RUNS: u64 = 4;
 const CALLS: u64 = 10;
-const RECORDS_A_CALL: u64 = 100;
-const POINTS_A_RECORD: u64 = 250;
+const RECORDS_PER_CALL: u64 = 100;
+const POINTS_PER_RECORD: u64 = 250;
 const KEYS: u64 = 16;
 
-fn call(number: u64) -> Bytes {
+fn build_batch(number: u64) -> Bytes {
     let keys: Vec<String> = (0..KEYS).map(|key| format!("\"metric/{key}\"")).collect();
     let mut lines = String::new();
-    for record in 0..RECORDS_A_CALL {
-        let sequence = number * RECORDS_A_CALL + record + 1;
+    for record in 0..RECORDS_PER_CALL {
+        let sequence = number * RECORDS_PER_CALL + record + 1;
         let _ = write!(
             lines,
             r#"{{"s":{sequence},"k":"points","keys":[{}],"points":["#,
             keys.join(",")
         );
-        for point in 0..POINTS_A_RECORD {
-            let step = sequence * POINTS_A_RECORD + point;
+        for point in 0..POINTS_PER_RECORD {
+            let step = sequence * POINTS_PER_RECORD + point;
             let comma = if point == 0 { "" } else { "," };
             let time_us = 1_790_000_000_000_000 + step * 1_037;
             let value = (step as f64 * 0.001).sin();
@@ -45,8 +45,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         None => Database::sqlite(folder.path()),
     };
     let tracking = Tracking::open(&database).await?;
-    let calls: Vec<Bytes> = (0..CALLS).map(call).collect();
-    let began = Instant::now();
+    let calls: Vec<Bytes> = (0..CALLS).map(build_batch).collect();
+    let started = Instant::now();
     let mut senders = tokio::task::JoinSet::new();
     for run in 1..=RUNS {
         let (tracking, calls) = (tracking.clone(), calls.clone());
@@ -66,8 +66,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while let Some(sent) = senders.join_next().await {
         sent??;
     }
-    let elapsed = began.elapsed();
-    let points = RUNS * CALLS * RECORDS_A_CALL * POINTS_A_RECORD;
+    let elapsed = started.elapsed();
+    let points = RUNS * CALLS * RECORDS_PER_CALL * POINTS_PER_RECORD;
     let rate = points as f64 / elapsed.as_secs_f64();
     println!(
         r#"{{"bench":"points_ingested","value":{rate:.0},"unit":"points/s","aim":">=200000","points":{points},"seconds":{:.3}}}"#,

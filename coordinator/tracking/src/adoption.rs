@@ -50,27 +50,27 @@ impl Tracking {
             )
             .fetch_all()
             .await?;
-        let mut found = Milestones::default();
-        let (mut asked_by, mut served) = (BTreeMap::new(), BTreeSet::new());
+        let mut result = Milestones::default();
+        let (mut requested_by, mut served) = (BTreeMap::new(), BTreeSet::new());
         for (at_us, actor, action, subject) in rows {
             let at_us = at_us as u64;
             match action.as_str() {
-                "user.login" => found.logins.push((subject, at_us)),
+                "user.login" => result.logins.push((subject, at_us)),
                 "deployment.deploy" => {
                     let user = without_tenant(&actor).trim_start_matches("user:");
-                    found.requests.push((user.to_owned(), at_us));
-                    asked_by.insert(subject, user.to_owned());
+                    result.requests.push((user.to_owned(), at_us));
+                    requested_by.insert(subject, user.to_owned());
                 }
                 _ => {
-                    if let Some(user) = asked_by.get(&subject)
+                    if let Some(user) = requested_by.get(&subject)
                         && served.insert(subject)
                     {
-                        found.deployments.push((user.clone(), at_us));
+                        result.deployments.push((user.clone(), at_us));
                     }
                 }
             }
         }
-        Ok(found)
+        Ok(result)
     }
 
     /// The tracked runs that started at `since_us` or later. Of earlier runs outside the platform, each user's last one

@@ -23,7 +23,7 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    fn of(folder: &Path, reserve_bytes: u64) -> io::Result<Self> {
+    fn measure(folder: &Path, reserve_bytes: u64) -> io::Result<Self> {
         let stat = rustix::fs::statvfs(folder)?;
         Ok(Self {
             total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
@@ -71,7 +71,7 @@ impl DiskReserve {
     /// Protects a log that stops below `log_floor_bytes` of free space. A folder on another file system has no reserve.
     pub fn new(folder: &Path, log_folder: &Path, log_floor_bytes: u64) -> io::Result<Self> {
         let shares_disk = folder.metadata()?.dev() == log_folder.metadata()?.dev();
-        let headroom = (DiskSpace::of(folder, 0)?.total_bytes / 50)
+        let headroom = (DiskSpace::measure(folder, 0)?.total_bytes / 50)
             .clamp(MIN_HEADROOM_BYTES, MAX_HEADROOM_BYTES);
         Ok(Self {
             folder: folder.to_owned(),
@@ -95,8 +95,8 @@ impl DiskReserve {
     /// The disk of the folder or that of the log, whichever has less usable space.
     pub fn space(&self) -> io::Result<DiskSpace> {
         Ok(std::cmp::min_by_key(
-            DiskSpace::of(&self.folder, self.reserve_bytes)?,
-            DiskSpace::of(&self.log_folder, self.log_floor_bytes)?,
+            DiskSpace::measure(&self.folder, self.reserve_bytes)?,
+            DiskSpace::measure(&self.log_folder, self.log_floor_bytes)?,
             DiskSpace::usable_bytes,
         ))
     }
@@ -113,7 +113,7 @@ impl DiskReserve {
 
     /// Whether so many bytes fit now. If the file system reports no size, the write itself has to find out.
     pub fn fits(&self, bytes: u64) -> bool {
-        let space = DiskSpace::of(&self.folder, self.reserve_bytes).unwrap_or_default();
+        let space = DiskSpace::measure(&self.folder, self.reserve_bytes).unwrap_or_default();
         space.total_bytes == 0 || space.usable_bytes() > bytes
     }
 }

@@ -6,7 +6,7 @@
 use crate::database::{Transaction, column, placeholders, record};
 use crate::error::TrackingError;
 use crate::store::Tracking;
-use crate::store::change::Outcome;
+use crate::store::change::ChangeResult;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -74,17 +74,17 @@ impl Edits {
 
 /// Documents of one kind.
 #[derive(Debug, Clone, Copy)]
-pub enum Which<'a> {
+pub enum Selector<'a> {
     /// The one with this id.
-    One(&'a str),
+    Id(&'a str),
     /// All of this scope, oldest first.
-    Of(&'a str),
+    Scope(&'a str),
     /// Those with these ids, where they are.
-    Each(&'a [&'a str]),
+    Ids(&'a [&'a str]),
 }
 
 /// Ids that one statement asks for.
-const ASKED_AT_ONCE: usize = 500;
+const MAX_IDS_PER_QUERY: usize = 500;
 
 record! {
     struct Row {
@@ -110,15 +110,15 @@ impl Row {
 pub(crate) async fn read(
     transaction: &mut Transaction<'_>,
     kind: &str,
-    which: Which<'_>,
+    selector: Selector<'_>,
 ) -> Result<Vec<Document>, sqlx::Error> {
-    let (sql, value) = match which {
-        Which::Each(ids) => return read_each(transaction, kind, ids).await,
-        Which::One(id) => (
+    let (sql, value) = match selector {
+        Selector::Ids(ids) => return read_by_ids(transaction, kind, ids).await,
+        Selector::Id(id) => (
             "SELECT id, scope, created_us, body FROM document WHERE kind = $1 AND id = $2",
             id,
         ),
-        Which::Of(scope) => (
+        Selector::Scope(scope) => (
             "SELECT id, scope, created_us, body FROM document WHERE kind = $1 AND scope = $2 \
              ORDER BY created_us, id",
             scope,
@@ -129,18 +129,18 @@ pub(crate) async fn read(
     rows.into_iter().map(Row::document).collect()
 }
 
-async fn read_each(
+async fn read_by_ids(
     transaction: &mut Transaction<'_>,
     kind: &str,
     ids: &[&str],
 ) -> Result<Vec<Document>, sqlx::Error> {
     let mut found = Vec::new();
-    for ids in ids.chunks(ASKED_AT_ONCE) {
+    for ids in ids.chunks(MAX_IDS_PER_QUERY) {
         let sql = format!(
             "SELECT id, scope, created_us, body FROM document WHERE kind = $1 AND id IN {}",
             placeholders(2, 1, ids.len())
         );
-        let mut query = transaction.query(AssertSqlSafe(sql)).once().bind(kind);
+        let mut query = transaction.query(AssertSqlSafe(sql)).uncached().bind(kind);
         for id in ids {
             query = query.bind(*id);
         }
@@ -179,7 +179,7 @@ pub(crate) async fn load<T: DeserializeOwned + Default>(
     kind: &str,
     id: &str,
 ) -> Result<T, sqlx::Error> {
-    match read(transaction, kind, Which::One(id)).await?.pop() {
+    match read(transaction, kind, Selector::Id(id)).await?.pop() {
         Some(found) => {
             serde_json::from_value(found.body).map_err(|error| sqlx::Error::Decode(error.into()))
         }
@@ -217,9 +217,9 @@ impl Tracking {
     pub async fn documents(
         &self,
         kind: &str,
-        which: Which<'_>,
+        selector: Selector<'_>,
     ) -> Result<Vec<Document>, TrackingError> {
-        Ok(read(&mut self.read().await?, kind, which).await?)
+        Ok(read(&mut self.read().await?, kind, selector).await?)
     }
 
     /// Changes documents of a kind: `change` gets those that there are, and how many of the kind there are in all.
@@ -227,38 +227,38 @@ impl Tracking {
     /// # Errors
     ///
     /// Those of `change`, which then has changed nothing, and what the database says.
-    pub async fn change_documents<T: Send + 'static>(
+    pub async fn update_documents<T: Send + 'static>(
         &self,
         kind: &'static str,
-        which: Which<'_>,
+        selector: Selector<'_>,
         change: impl FnOnce(Vec<Document>, u64) -> Result<(Edits, T), TrackingError> + Send + 'static,
     ) -> Result<T, TrackingError> {
-        let (is_one, name) = match which {
-            Which::One(id) => (true, id.to_owned()),
-            Which::Of(scope) => (false, scope.to_owned()),
-            Which::Each(_) => {
-                let why = "documents are changed one by one, or all of a scope".to_owned();
-                return Err(TrackingError::Invalid(why));
+        let (by_id, name) = match selector {
+            Selector::Id(id) => (true, id.to_owned()),
+            Selector::Scope(scope) => (false, scope.to_owned()),
+            Selector::Ids(_) => {
+                let message = "documents are changed one by one, or all of a scope".to_owned();
+                return Err(TrackingError::Invalid(message));
             }
         };
         // All of a kind are changed one after another, or two could get the same number.
         self.change(format!("documents {kind}"), move |transaction| {
             Box::pin(async move {
-                let which = match is_one {
-                    true => Which::One(&name),
-                    false => Which::Of(&name),
+                let selector = match by_id {
+                    true => Selector::Id(&name),
+                    false => Selector::Scope(&name),
                 };
-                let found = read(transaction, kind, which).await?;
-                let count = match is_one {
+                let found = read(transaction, kind, selector).await?;
+                let count = match by_id {
                     true => found.len() as u64,
                     false => count(transaction, kind).await?,
                 };
-                let (edits, answer) = match change(found, count) {
+                let (edits, result) = match change(found, count) {
                     Ok(changed) => changed,
-                    Err(refused) => return Outcome::Ok(Err(refused)),
+                    Err(error) => return ChangeResult::Ok(Err(error)),
                 };
                 write(transaction, kind, edits).await?;
-                Ok(Ok(answer))
+                Ok(Ok(result))
             })
         })
         .await

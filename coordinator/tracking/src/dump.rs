@@ -23,7 +23,7 @@ const ROWS_PER_INSERT: usize = 200;
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Line {
+enum DumpLine {
     Row(Vec<Json>),
     Table { table: String, columns: Vec<String> },
     Start { schema: i64 },
@@ -160,13 +160,13 @@ fn check_schema(schema: i64) -> Result<(), TrackingError> {
 }
 
 /// Reads a dump and checks its structure.
-struct Reader<'a> {
+struct DumpReader<'a> {
     lines: std::io::Lines<&'a mut dyn BufRead>,
     columns: usize,
     rows: u64,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> DumpReader<'a> {
     /// Also returns the schema version.
     fn open(dump: &'a mut dyn BufRead) -> Result<(Self, i64), TrackingError> {
         let mut reader = Self {
@@ -174,30 +174,32 @@ impl<'a> Reader<'a> {
             columns: 0,
             rows: 0,
         };
-        let Line::Start { schema } = reader.read()? else {
+        let DumpLine::Start { schema } = reader.read()? else {
             return Err(invalid("it does not start with a schema version"));
         };
         check_schema(schema)?;
         Ok((reader, schema))
     }
 
-    fn read(&mut self) -> Result<Line, TrackingError> {
+    fn read(&mut self) -> Result<DumpLine, TrackingError> {
         let text = self
             .lines
             .next()
             .ok_or_else(|| invalid("it is truncated"))?;
         let line = serde_json::from_str(&text.map_err(invalid)?).map_err(invalid)?;
         match &line {
-            Line::Table { table, columns } if tables().any(|known| known == table) => {
+            DumpLine::Table { table, columns } if tables().any(|known| known == table) => {
                 self.columns = columns.len()
             }
-            Line::Table { table, .. } => return Err(invalid(format!("unknown table {table:?}"))),
-            Line::Row(values) if values.len() == self.columns => self.rows += 1,
-            Line::Row(_) => return Err(invalid("a row does not match its table")),
-            Line::End { rows } if *rows != self.rows => {
+            DumpLine::Table { table, .. } => {
+                return Err(invalid(format!("unknown table {table:?}")));
+            }
+            DumpLine::Row(values) if values.len() == self.columns => self.rows += 1,
+            DumpLine::Row(_) => return Err(invalid("a row does not match its table")),
+            DumpLine::End { rows } if *rows != self.rows => {
                 return Err(invalid(format!("it has {} of {rows} rows", self.rows)));
             }
-            Line::Start { .. } | Line::End { .. } => {}
+            DumpLine::Start { .. } | DumpLine::End { .. } => {}
         }
         Ok(line)
     }
@@ -205,8 +207,8 @@ impl<'a> Reader<'a> {
 
 /// Checks that a dump is complete, and returns its number of rows.
 pub fn check_dump(dump: &mut dyn BufRead) -> Result<u64, TrackingError> {
-    let (mut reader, _) = Reader::open(dump)?;
-    while !matches!(reader.read()?, Line::End { .. }) {}
+    let (mut reader, _) = DumpReader::open(dump)?;
+    while !matches!(reader.read()?, DumpLine::End { .. }) {}
     Ok(reader.rows)
 }
 
@@ -219,7 +221,7 @@ impl Database {
         outbox_sequence: u64,
     ) -> LocalBoxFuture<'a, Result<(), TrackingError>> {
         Box::pin(async move {
-            let (mut reader, schema) = Reader::open(dump)?;
+            let (mut reader, schema) = DumpReader::open(dump)?;
             // Later migrations run on the restored rows when the store is opened.
             let mut connection = self.connect_at(schema).await?;
             let mut transaction = connection.begin(std::iter::empty()).await?;
@@ -228,7 +230,7 @@ impl Database {
                 .execute()
                 .await?;
             let mut line = reader.read()?;
-            while let Line::Table { table, columns } = line {
+            while let DumpLine::Table { table, columns } = line {
                 let any_row =
                     transaction.query(AssertSqlSafe(format!("SELECT 1 FROM {table} LIMIT 1")));
                 if any_row.fetch_optional::<()>().await?.is_some() {
@@ -238,7 +240,7 @@ impl Database {
                 }
                 line = load_table(&mut transaction, &mut reader, &table, &columns).await?;
             }
-            if !matches!(line, Line::End { .. }) {
+            if !matches!(line, DumpLine::End { .. }) {
                 return Err(invalid("a line is out of place"));
             }
             for sql in [
@@ -264,10 +266,10 @@ impl Database {
 /// Inserts the rows of one table, and returns the line after them.
 async fn load_table(
     transaction: &mut Transaction<'_>,
-    reader: &mut Reader<'_>,
+    reader: &mut DumpReader<'_>,
     table: &str,
     names: &[String],
-) -> Result<Line, TrackingError> {
+) -> Result<DumpLine, TrackingError> {
     let known = columns_of(transaction, table).await?;
     let find = |name: &String| {
         let found = known.iter().find(|column| column.name == *name);
@@ -277,17 +279,17 @@ async fn load_table(
     let mut values = Vec::new();
     let next = loop {
         let row = match reader.read()? {
-            Line::Row(row) => row,
+            DumpLine::Row(row) => row,
             next => break next,
         };
         for (column, value) in columns.iter().zip(row) {
-            let wrong = || {
+            let type_error = || {
                 invalid(format!(
                     "a value of {table}.{} is no {}",
                     column.name, column.sql_type
                 ))
             };
-            values.push(column.parse(value).ok_or_else(wrong)?);
+            values.push(column.parse(value).ok_or_else(type_error)?);
         }
         if values.len() >= ROWS_PER_INSERT * names.len() {
             insert(transaction, table, names, std::mem::take(&mut values)).await?;

@@ -23,7 +23,7 @@ pub enum TrackingError {
     Invalid(String),
     /// There is nothing of that name.
     #[error("{0}")]
-    Missing(String),
+    NotFound(String),
     /// There is something of that name already.
     #[error("{0}")]
     Exists(String),
@@ -65,7 +65,7 @@ pub enum TrackingError {
          snapshot that is older than they are, or they are another cluster's; nothing is lost, and \
          nothing more is written to them until they are cut back: see \"Restore\" in docs/maintain.md"
     )]
-    OtherHistory {
+    Diverged {
         /// The first record that is not the same.
         sequence: u64,
     },
@@ -73,10 +73,10 @@ pub enum TrackingError {
 
 impl TrackingError {
     /// Adds the name of the database to the message.
-    pub(crate) fn of(self, database: impl std::fmt::Display) -> Self {
+    pub(crate) fn with_database(self, database: impl std::fmt::Display) -> Self {
         match self {
-            Self::Unavailable(why) => Self::Unavailable(format!("{database}: {why}")),
-            Self::Unusable(why) => Self::Unusable(format!("{database}: {why}")),
+            Self::Unavailable(reason) => Self::Unavailable(format!("{database}: {reason}")),
+            Self::Unusable(reason) => Self::Unusable(format!("{database}: {reason}")),
             other => other,
         }
     }

@@ -7,7 +7,7 @@ use crate::error::TrackingError;
 use crate::limits::MAX_KEYS_PER_RUN;
 use crate::names::{check_key, check_model, check_not_log, is_tracked_run};
 use platform_spec::checkpoints::Shard;
-use platform_spec::journal::{LONGEST_RECORD_BYTES, sequence_of, too_long};
+use platform_spec::journal::{MAX_RECORD_BYTES, sequence_of, too_long_message};
 use platform_spec::outputs::OutputReport;
 use platform_spec::provenance::{Provenance, RankFailure};
 use platform_spec::tracking::{Artifact, Point};
@@ -20,7 +20,7 @@ use std::fmt;
 /// The kind by which a sender tells of records that it can never give us.
 const LOST: &str = "lost";
 /// Most records that one line tells the loss of.
-const MOST_LOST: u64 = 1 << 33;
+const MAX_LOST_RECORDS: u64 = 1 << 33;
 
 /// One line of a journal.
 #[derive(Debug, PartialEq)]
@@ -56,7 +56,7 @@ impl Record {
     }
 
     /// Turns it into an error when it refers to one of these blobs.
-    pub(crate) fn refuse_files(&mut self, foreign: &BTreeSet<String>) {
+    pub(crate) fn reject_files(&mut self, foreign: &BTreeSet<String>) {
         let mut files = self.files().iter();
         if let Some(file) = files.find(|file| foreign.contains(&file.sha256)) {
             self.body = Err(format!(
@@ -78,7 +78,7 @@ pub(crate) enum Body {
         context: String,
         provenance: Option<Box<Provenance>>,
     },
-    Points(Readings),
+    Points(PointBatch),
     Params(BTreeMap<String, String>),
     Tags(BTreeMap<String, String>),
     Progress {
@@ -116,7 +116,7 @@ pub(crate) enum Body {
 
 /// Points of several metrics, in the order logged.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Readings {
+pub(crate) struct PointBatch {
     /// Names; `None` where the name is outside the grammar and its points cannot be kept.
     pub keys: Vec<Option<String>>,
     /// Index into `keys`, and the point. The index is always within.
@@ -128,12 +128,12 @@ pub(crate) struct Readings {
 /// Splits whole lines into records. Bytes behind the last newline are a torn line: not a record yet.
 /// Blank lines are skipped.
 pub(crate) fn parse(lines: &[u8]) -> Result<Vec<Record>, TrackingError> {
-    let whole = lines
+    let end = lines
         .iter()
         .rposition(|&byte| byte == b'\n')
         .map_or(0, |at| at + 1);
     let mut records = Vec::new();
-    for (number, line) in lines[..whole].split(|&byte| byte == b'\n').enumerate() {
+    for (number, line) in lines[..end].split(|&byte| byte == b'\n').enumerate() {
         if line.iter().all(u8::is_ascii_whitespace) {
             continue;
         }
@@ -150,25 +150,25 @@ pub(crate) fn parse(lines: &[u8]) -> Result<Vec<Record>, TrackingError> {
 
 /// `None` when not even a sequence can be read.
 fn parse_line(line: &[u8]) -> Option<Record> {
-    let refused = |why: String| {
+    let invalid = |reason: String| {
         let sequence = sequence_of(line)?;
         Some(Record {
             sequence,
             through: sequence,
-            body: Err(why),
+            body: Err(reason),
         })
     };
-    if line.len() > LONGEST_RECORD_BYTES {
-        return refused(too_long(line.len() as u64));
+    if line.len() > MAX_RECORD_BYTES {
+        return invalid(too_long_message(line.len() as u64));
     }
-    match serde_json::from_slice::<Raw<'_>>(line) {
+    match serde_json::from_slice::<RawRecord<'_>>(line) {
         Ok(raw) if raw.s > 0 => Some(Record {
             sequence: raw.s,
             through: raw.through(),
-            body: raw.check(),
+            body: raw.validate(),
         }),
         Ok(_) => None,
-        Err(error) => refused(format!("the record cannot be read: {error}")),
+        Err(error) => invalid(format!("the record cannot be read: {error}")),
     }
 }
 
@@ -180,7 +180,7 @@ struct Text<'a>(#[serde(borrow)] std::borrow::Cow<'a, str>);
 /// Every field of every kind: kinds do not disagree about a field, and a flat struct is read as it
 /// streams by, where an enum tagged inside would be buffered first.
 #[derive(Deserialize)]
-struct Raw<'a> {
+struct RawRecord<'a> {
     s: u64,
     #[serde(borrow)]
     k: Option<Text<'a>>,
@@ -214,21 +214,21 @@ struct Raw<'a> {
     failure: Option<Box<RankFailure>>,
 }
 
-impl Raw<'_> {
+impl RawRecord<'_> {
     /// A sender tells of lost records as one, however many; no other kind stands for more than itself,
     /// and no process logs so many that the number could run out.
     fn through(&self) -> u64 {
         let lost = self.k.as_ref().is_some_and(|kind| kind.0 == LOST);
         let through = self.through.unwrap_or(self.s).max(self.s);
-        if lost && through - self.s <= MOST_LOST {
+        if lost && through - self.s <= MAX_LOST_RECORDS {
             through
         } else {
             self.s
         }
     }
 
-    fn check(self) -> Result<Body, String> {
-        let kind = needed("k", self.k)?.0;
+    fn validate(self) -> Result<Body, String> {
+        let kind = required("k", self.k)?.0;
         match kind.as_ref() {
             "open" => {
                 let tags = self.tags.unwrap_or_default();
@@ -239,17 +239,20 @@ impl Raw<'_> {
                     return Err(format!("parent {parent:?} is not the id of a run"));
                 }
                 Ok(Body::Open {
-                    name: needed("name", self.name)?,
+                    name: required("name", self.name)?,
                     tags,
                     parent: self.parent,
                     provenance: self.provenance,
-                    started_us: needed("started_us", self.started_us)?,
+                    started_us: required("started_us", self.started_us)?,
                     context: serde_json::Value::from(self.context.unwrap_or_default()).to_string(),
                 })
             }
-            "points" => readings(needed("keys", self.keys)?, needed("points", self.points)?),
+            "points" => parse_points(
+                required("keys", self.keys)?,
+                required("points", self.points)?,
+            ),
             "params" => {
-                let params = needed("params", self.params)?;
+                let params = required("params", self.params)?;
                 check_keys("parameter", &params)?;
                 if let Some((name, _)) = params
                     .iter()
@@ -267,54 +270,54 @@ impl Raw<'_> {
                 ))
             }
             "tags" => {
-                let tags = needed("tags", self.tags)?;
+                let tags = required("tags", self.tags)?;
                 check_keys("tag", &tags)?;
                 Ok(Body::Tags(tags))
             }
             "progress" => Ok(Body::Progress {
-                done: needed("done", self.done)?,
-                total: needed("total", self.total)?,
+                done: required("done", self.done)?,
+                total: required("total", self.total)?,
             }),
             "checkpoint" => {
-                needed("at_us", self.at_us)?;
+                required("at_us", self.at_us)?;
                 self.shard.map_or(Ok(Body::Checkpoint), check_shard)
             }
             "outputs" => {
-                let files = needed("files", self.files)?;
+                let files = required("files", self.files)?;
                 files.iter().try_for_each(check_artifact)?;
                 Ok(Body::Outputs {
-                    attempt: needed("attempt", self.attempt)?,
+                    attempt: required("attempt", self.attempt)?,
                     files,
                 })
             }
-            "output_report" => needed("report", self.report).map(Body::OutputReport),
-            "provenance" => needed("provenance", self.provenance).map(Body::Provenance),
-            "failure" => needed("failure", self.failure).map(Body::Failure),
+            "output_report" => required("report", self.report).map(Body::OutputReport),
+            "provenance" => required("provenance", self.provenance).map(Body::Provenance),
+            "failure" => required("failure", self.failure).map(Body::Failure),
             "artifact" => {
                 let artifact = Artifact {
-                    path: needed("path", self.path)?,
-                    sha256: needed("sha256", self.sha256)?,
-                    size_bytes: needed("size_bytes", self.size_bytes)?,
+                    path: required("path", self.path)?,
+                    sha256: required("sha256", self.sha256)?,
+                    size_bytes: required("size_bytes", self.size_bytes)?,
                 };
                 check_artifact(&artifact)?;
                 Ok(Body::Artifact(artifact))
             }
             "model" => {
-                let name = needed("name", self.name)?;
+                let name = required("name", self.name)?;
                 check_model(&name)?;
-                let files = needed("files", self.files)?;
+                let files = required("files", self.files)?;
                 files.iter().try_for_each(check_artifact)?;
                 Ok(Body::Model {
                     name,
-                    framework: needed("framework", self.framework)?,
-                    manifest: serde_json::Value::from(needed("manifest", self.manifest)?)
+                    framework: required("framework", self.framework)?,
+                    manifest: serde_json::Value::from(required("manifest", self.manifest)?)
                         .to_string(),
                     files,
                     version: None,
                 })
             }
             "close" => {
-                let status = needed("status", self.status)?;
+                let status = required("status", self.status)?;
                 Ok(Body::Close {
                     failed: match status.as_str() {
                         "finished" => false,
@@ -326,11 +329,11 @@ impl Raw<'_> {
                         }
                     },
                     error: self.error,
-                    ended_us: needed("ended_us", self.ended_us)?,
+                    ended_us: required("ended_us", self.ended_us)?,
                 })
             }
             // Taken, and answered with what its sender could not give us.
-            LOST => Err(needed("why", self.why)?.chars().take(1000).collect()),
+            LOST => Err(required("why", self.why)?.chars().take(1000).collect()),
             other => Err(format!(
                 "kind {:?} is not known to this version",
                 other.chars().take(40).collect::<String>()
@@ -339,7 +342,7 @@ impl Raw<'_> {
     }
 }
 
-fn needed<T>(field: &str, value: Option<T>) -> Result<T, String> {
+fn required<T>(field: &str, value: Option<T>) -> Result<T, String> {
     value.ok_or_else(|| format!("field {field:?} is missing"))
 }
 
@@ -379,7 +382,7 @@ fn check_artifact(artifact: &Artifact) -> Result<(), String> {
     }
 }
 
-fn readings(names: Vec<Text<'_>>, raw: Vec<RawPoint>) -> Result<Body, String> {
+fn parse_points(names: Vec<Text<'_>>, raw: Vec<RawPoint>) -> Result<Body, String> {
     if names.len() > MAX_KEYS_PER_RUN {
         return Err(format!(
             "{} metric names in one record, at most {MAX_KEYS_PER_RUN}",
@@ -391,8 +394,8 @@ fn readings(names: Vec<Text<'_>>, raw: Vec<RawPoint>) -> Result<Body, String> {
         .into_iter()
         .map(|name| match check_key("metric", &name.0) {
             Ok(()) => Some(name.0.into_owned()),
-            Err(why) => {
-                error.get_or_insert(why);
+            Err(reason) => {
+                error.get_or_insert(reason);
                 None
             }
         })
@@ -407,7 +410,7 @@ fn readings(names: Vec<Text<'_>>, raw: Vec<RawPoint>) -> Result<Body, String> {
         }
         points.push((key, point));
     }
-    Ok(Body::Points(Readings {
+    Ok(Body::Points(PointBatch {
         keys,
         points,
         error,
@@ -422,8 +425,8 @@ struct RawPoint {
 
 impl<'de> Deserialize<'de> for RawPoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Four;
-        impl<'de> Visitor<'de> for Four {
+        struct PointVisitor;
+        impl<'de> Visitor<'de> for PointVisitor {
             type Value = RawPoint;
             fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
                 formatter.write_str("[key index, step, time_us, value]")
@@ -434,14 +437,14 @@ impl<'de> Deserialize<'de> for RawPoint {
                     at: usize,
                 ) -> Result<T, A::Error> {
                     seq.next_element()?
-                        .ok_or_else(|| A::Error::invalid_length(at, &Four))
+                        .ok_or_else(|| A::Error::invalid_length(at, &PointVisitor))
                 }
                 let key = next(&mut seq, 0)?;
                 let step = next(&mut seq, 1)?;
                 let time_us = next(&mut seq, 2)?;
                 let Number(value) = next(&mut seq, 3)?;
                 if seq.next_element::<IgnoredAny>()?.is_some() {
-                    return Err(A::Error::invalid_length(5, &Four));
+                    return Err(A::Error::invalid_length(5, &PointVisitor));
                 }
                 Ok(RawPoint {
                     key,
@@ -453,7 +456,7 @@ impl<'de> Deserialize<'de> for RawPoint {
                 })
             }
         }
-        deserializer.deserialize_seq(Four)
+        deserializer.deserialize_seq(PointVisitor)
     }
 }
 
@@ -462,8 +465,8 @@ struct Number(f64);
 
 impl<'de> Deserialize<'de> for Number {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct NumberOrWord;
-        impl Visitor<'_> for NumberOrWord {
+        struct NumberVisitor;
+        impl Visitor<'_> for NumberVisitor {
             type Value = Number;
             fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
                 formatter.write_str("a number, \"NaN\", \"Infinity\" or \"-Infinity\"")
@@ -477,8 +480,8 @@ impl<'de> Deserialize<'de> for Number {
             fn visit_u64<E: de::Error>(self, value: u64) -> Result<Number, E> {
                 Ok(Number(value as f64))
             }
-            fn visit_str<E: de::Error>(self, word: &str) -> Result<Number, E> {
-                match word {
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Number, E> {
+                match text {
                     "NaN" => Ok(Number(f64::NAN)),
                     "Infinity" => Ok(Number(f64::INFINITY)),
                     "-Infinity" => Ok(Number(f64::NEG_INFINITY)),
@@ -486,7 +489,7 @@ impl<'de> Deserialize<'de> for Number {
                 }
             }
         }
-        deserializer.deserialize_any(NumberOrWord)
+        deserializer.deserialize_any(NumberVisitor)
     }
 }
 
@@ -494,17 +497,17 @@ impl<'de> Deserialize<'de> for Number {
 mod tests {
     use super::*;
 
-    fn one(line: &str) -> Record {
+    fn parse_one(line: &str) -> Record {
         parse(format!("{line}\n").as_bytes()).unwrap().remove(0)
     }
 
     fn error_of(line: &str) -> String {
-        one(line).body.unwrap_err()
+        parse_one(line).body.unwrap_err()
     }
 
     #[test]
-    fn points_are_read_with_their_words_for_what_json_cannot_say() {
-        let record = one(
+    fn parses_points_with_nan_and_infinity() {
+        let record = parse_one(
             r#"{"s":3,"k":"points","keys":["loss"],"points":[[0,-1,5,0.1],[0,2,4,"NaN"],[0,3,6,"-Infinity"],[0,4,7,3]]}"#,
         );
         let Ok(Body::Points(readings)) = record.body else {
@@ -521,16 +524,16 @@ mod tests {
     }
 
     #[test]
-    fn fields_come_in_any_order_and_unknown_ones_are_passed_over() {
-        let record = one(r#"{"new":{"a":[1]},"total":4,"done":1,"k":"progress","s":9}"#);
+    fn accepts_any_field_order_and_ignores_unknown_fields() {
+        let record = parse_one(r#"{"new":{"a":[1]},"total":4,"done":1,"k":"progress","s":9}"#);
         assert_eq!(record.sequence, 9);
         assert_eq!(record.body, Ok(Body::Progress { done: 1, total: 4 }));
-        let record = one(r#"{"s":2,"k":"checkpoint","step":null,"at_us":7}"#);
+        let record = parse_one(r#"{"s":2,"k":"checkpoint","step":null,"at_us":7}"#);
         assert_eq!(record.body, Ok(Body::Checkpoint));
     }
 
     #[test]
-    fn every_bad_record_with_a_sequence_says_what_is_wrong() {
+    fn invalid_records_report_specific_errors() {
         for (line, part) in [
             (r#"{"s":1}"#, "\"k\" is missing"),
             (r#"{"s":1,"k":"later"}"#, "kind \"later\" is not known"),
@@ -600,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_without_a_sequence_refuse_the_call_and_name_the_line() {
+    fn missing_sequence_fails_request_with_line_number() {
         for bad in [
             "garbage",
             "{}",
@@ -618,17 +621,18 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_last_line_is_not_a_record_yet() {
-        let whole = r#"{"s":1,"k":"progress","done":0,"total":1}"#;
-        let lines = format!("{whole}\n\n{{\"s\":2,\"k\":\"prog");
+    fn ignores_incomplete_last_line() {
+        let complete = r#"{"s":1,"k":"progress","done":0,"total":1}"#;
+        let lines = format!("{complete}\n\n{{\"s\":2,\"k\":\"prog");
         assert_eq!(parse(lines.as_bytes()).unwrap().len(), 1);
-        assert_eq!(parse(whole.as_bytes()).unwrap().len(), 0);
+        assert_eq!(parse(complete.as_bytes()).unwrap().len(), 0);
         assert_eq!(parse(b"").unwrap().len(), 0);
     }
 
     #[test]
-    fn one_bad_metric_name_does_not_take_the_good_ones_with_it() {
-        let record = one(r#"{"s":1,"k":"points","keys":["","a"],"points":[[0,0,0,1],[1,0,0,2]]}"#);
+    fn invalid_metric_name_does_not_drop_other_metrics() {
+        let record =
+            parse_one(r#"{"s":1,"k":"points","keys":["","a"],"points":[[0,0,0,1],[1,0,0,2]]}"#);
         let Ok(Body::Points(readings)) = record.body else {
             panic!("{record:?}");
         };
@@ -637,12 +641,12 @@ mod tests {
     }
 
     #[test]
-    fn a_record_past_the_limit_is_answered_and_taken() {
+    fn oversized_record_becomes_error_record() {
         let long = format!(
             r#"{{"s":7,"k":"tags","tags":{{"a":"{}"}}}}"#,
-            "x".repeat(LONGEST_RECORD_BYTES)
+            "x".repeat(MAX_RECORD_BYTES)
         );
-        let record = one(&long);
+        let record = parse_one(&long);
         assert_eq!(record.sequence, 7);
         assert!(record.body.unwrap_err().contains("at most 4194304"));
     }

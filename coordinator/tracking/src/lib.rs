@@ -37,13 +37,13 @@ mod writer;
 
 pub use accounting::audit::AuditFilter;
 pub use accounting::cost::{CostBy, CostReport, CostTotal};
-pub use accounting::decisions::KeptDecision;
-pub use accounting::gaps::BooksGap;
+pub use accounting::decisions::StoredDecision;
+pub use accounting::gaps::AccountingGap;
 pub use adoption::{LoggedRun, Milestones, OffPlatformHours};
-pub use blobs::{BlobError, BlobId, BlobStore, Inventory, Stored, blob_id, hex};
+pub use blobs::{BlobError, BlobId, BlobStore, Inventory, PutOutcome, blob_id, hex};
 pub use database::Database;
 pub use disk_reserve::{DiskReserve, DiskSpace};
-pub use documents::{Document, Edits, Which};
+pub use documents::{Document, Edits, Selector};
 pub use dump::check_dump;
 pub use error::TrackingError;
 pub use limits::{MAX_CALL_BYTES, MAX_KEYS_PER_RUN, MAX_NAME_BYTES, MAX_SERIES_POINTS};
@@ -51,9 +51,9 @@ pub use metrics::points::CHUNK_POINTS;
 pub use names::{check_not_log, is_tracked_run};
 pub use registry::NewVersion;
 pub use runs::details::RunDetails;
-pub use runs::edits::{Batch, NewRun, RunChange};
-pub use store::{Numbering, Tracking};
+pub use runs::edits::{Batch, NewRun, RunUpdate};
+pub use store::{Tracking, VersionAllocator};
 pub use views::{
-    Appended, Author, Latest, Past, Referrer, RegisteredModel, Registration, RunSummary, Series,
-    TrackedRun,
+    AppendResult, AttemptFence, Author, BlobReferrer, LatestPoint, RegisteredModel, Registration,
+    RunSummary, Series, TrackedRun,
 };

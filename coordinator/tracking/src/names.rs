@@ -18,19 +18,19 @@ pub fn is_tracked_run(text: &str) -> bool {
     let Some(base) = parts.next() else {
         return false;
     };
-    let base_holds = if let Some(number) = base.strip_prefix("run-") {
+    let is_valid_base = if let Some(number) = base.strip_prefix("run-") {
         !number.is_empty()
             && number.len() <= 20
             && !number.starts_with('0')
             && number.bytes().all(|byte| byte.is_ascii_digit())
-    } else if let Some(made) = base.strip_prefix("local-") {
-        made.len() == 26 && made.bytes().all(|byte| byte.is_ascii_alphanumeric())
-    } else if let Some(made) = base.strip_prefix("dev-") {
-        made.len() == 8 && is_lower_hex(made)
+    } else if let Some(suffix) = base.strip_prefix("local-") {
+        suffix.len() == 26 && suffix.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    } else if let Some(suffix) = base.strip_prefix("dev-") {
+        suffix.len() == 8 && is_lower_hex(suffix)
     } else {
         false
     };
-    base_holds && parts.all(|nested| (1..=32).contains(&nested.len()) && is_lower_hex(nested))
+    is_valid_base && parts.all(|nested| (1..=32).contains(&nested.len()) && is_lower_hex(nested))
 }
 
 /// Checks the name of a metric, a parameter or a tag.
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tracked_runs_keep_to_their_grammar() {
+    fn validates_run_id_format() {
         for good in [
             "run-17",
             "run-17.a1b2c3d4",
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_a_longest_name() {
+    fn rejects_empty_overlong_and_control_character_keys() {
         assert_eq!(check_key("metric", &"k".repeat(250)), Ok(()));
         assert!(check_key("metric", &"k".repeat(251)).is_err());
         assert!(check_key("metric", "").is_err());

@@ -5,7 +5,7 @@ use crate::database::{Transaction, column};
 use crate::documents::now_us;
 use crate::error::TrackingError;
 use crate::store::Tracking;
-use crate::store::requests::MODELS;
+use crate::store::requests::MODELS_LOCK;
 use crate::views::{Author, Registration};
 use platform_spec::tracking::Artifact;
 
@@ -31,7 +31,7 @@ pub struct NewVersion {
 }
 
 /// A version to store.
-pub(crate) struct Version<'a> {
+pub(crate) struct VersionInsert<'a> {
     pub run_id: i64,
     pub tenant: &'a str,
     pub name: &'a str,
@@ -48,7 +48,7 @@ pub(crate) struct Version<'a> {
 /// Stores a new version under its number or the next one. Models are locked, so nobody else can take the number.
 pub(crate) async fn store_version(
     transaction: &mut Transaction<'_>,
-    new: Version<'_>,
+    new: VersionInsert<'_>,
 ) -> Result<Result<u64, String>, sqlx::Error> {
     let (owner,): (String,) = transaction
         .query(
@@ -79,8 +79,8 @@ pub(crate) async fn store_version(
         .bind(column(new.number.unwrap_or(0)))
         .fetch_one()
         .await?;
-    let given = new.number.filter(|_| taken == 0);
-    let version = given.unwrap_or_else(|| new.above.max(last as u64) + 1);
+    let assigned = new.number.filter(|_| taken == 0);
+    let version = assigned.unwrap_or_else(|| new.above.max(last as u64) + 1);
     transaction
         .query(
             "INSERT INTO model_version (name, version, run_id, framework, manifest, files, created_us) \
@@ -105,8 +105,8 @@ impl Tracking {
     ///
     /// The model is another tenant's, the run is missing, or what the database says.
     pub async fn register(&self, new: NewVersion) -> Result<u64, TrackingError> {
-        let number = self.number_of(&new).await?;
-        self.change(MODELS, move |transaction| {
+        let number = self.assign_number(&new).await?;
+        self.change(MODELS_LOCK, move |transaction| {
             Box::pin(async move {
                 // Versions refer to a run. One that stands for none has no id.
                 let (run_id,): (i64,) = if new.run.is_empty() {
@@ -117,13 +117,13 @@ impl Tracking {
                     statement.fetch_one().await?
                 } else {
                     let query = transaction.query("SELECT id FROM tracked_run WHERE run = $1");
-                    let Some(known) = query.bind(&new.run).fetch_optional().await? else {
-                        let why = format!("run {:?} does not exist", new.run);
-                        return Ok(Err(TrackingError::Missing(why)));
+                    let Some(row) = query.bind(&new.run).fetch_optional().await? else {
+                        let message = format!("run {:?} does not exist", new.run);
+                        return Ok(Err(TrackingError::NotFound(message)));
                     };
-                    known
+                    row
                 };
-                let version = Version {
+                let version = VersionInsert {
                     run_id,
                     tenant: &new.author.tenant,
                     name: &new.model,
@@ -141,13 +141,13 @@ impl Tracking {
     }
 
     /// The number that the platform gives it. Names that the platform does not have are numbered by the database.
-    async fn number_of(&self, new: &NewVersion) -> Result<Option<u64>, TrackingError> {
-        let Some(numbering) = &self.numbering else {
+    async fn assign_number(&self, new: &NewVersion) -> Result<Option<u64>, TrackingError> {
+        let Some(numbering) = &self.version_allocator else {
             return Ok(None);
         };
         let (owner, last_known) = self.last_version(&new.model).await?;
-        let is_others = !owner.is_empty() && owner != new.author.tenant;
-        if is_others || !platform_spec::is_name(&new.model) {
+        let is_foreign = !owner.is_empty() && owner != new.author.tenant;
+        if is_foreign || !platform_spec::is_name(&new.model) {
             return Ok(None);
         }
         numbering(Registration {
@@ -190,10 +190,10 @@ impl Tracking {
     /// [`TrackingError::Exists`], or what the database says.
     pub async fn create_model(&self, name: &str, tenant: &str) -> Result<(), TrackingError> {
         let (name, tenant) = (name.to_owned(), tenant.to_owned());
-        self.change(MODELS, move |transaction| {
+        self.change(MODELS_LOCK, move |transaction| {
             Box::pin(async move {
                 if exists(transaction, &name).await? {
-                    return Ok(Err(taken(&name)));
+                    return Ok(Err(already_exists(&name)));
                 }
                 let statement =
                     transaction.query("INSERT INTO model (name, tenant) VALUES ($1, $2)");
@@ -211,10 +211,10 @@ impl Tracking {
     /// [`TrackingError::Exists`], or what the database says.
     pub async fn rename_model(&self, name: &str, new: &str) -> Result<(), TrackingError> {
         let (name, new) = (name.to_owned(), new.to_owned());
-        self.change(MODELS, move |transaction| {
+        self.change(MODELS_LOCK, move |transaction| {
             Box::pin(async move {
                 if exists(transaction, &new).await? {
-                    return Ok(Err(taken(&new)));
+                    return Ok(Err(already_exists(&new)));
                 }
                 for sql in [
                     "UPDATE model SET name = $2 WHERE name = $1",
@@ -243,7 +243,7 @@ impl Tracking {
         version: Option<u64>,
     ) -> Result<(), TrackingError> {
         let name = name.to_owned();
-        self.change(MODELS, move |transaction| {
+        self.change(MODELS_LOCK, move |transaction| {
             Box::pin(async move {
                 let Some(version) = version else {
                     for sql in [
@@ -277,6 +277,6 @@ async fn exists(transaction: &mut Transaction<'_>, name: &str) -> Result<bool, s
     Ok(found.is_some())
 }
 
-fn taken(name: &str) -> TrackingError {
+fn already_exists(name: &str) -> TrackingError {
     TrackingError::Exists(format!("a model named {name:?} exists already"))
 }

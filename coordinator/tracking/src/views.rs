@@ -29,7 +29,7 @@ pub struct Registration {
 
 /// What an attempt that is over may still say of its run. All of it by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Past {
+pub struct AttemptFence {
     /// It held its devices until then, by the clock of its node: what it recorded later is refused.
     pub until_us: Option<u64>,
     /// Another attempt has begun: what that may have said itself is not written over.
@@ -38,7 +38,7 @@ pub struct Past {
 
 /// Answer to [`crate::Tracking::append_journal`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendResult {
     /// Highest sequence of this writer that the store holds, on disk.
     pub watermark: u64,
     /// One JSON object for each record of the call that has an answer, in order of sequence:
@@ -90,7 +90,7 @@ pub struct TrackedRun {
     /// Parameters, JSON scalars.
     pub params: BTreeMap<String, serde_json::Value>,
     /// Newest point of each series.
-    pub metrics: BTreeMap<String, Latest>,
+    pub metrics: BTreeMap<String, LatestPoint>,
     /// Artifacts by path.
     pub artifacts: Vec<Artifact>,
     /// Model versions registered from it.
@@ -99,7 +99,7 @@ pub struct TrackedRun {
 
 /// The newest point of a series: the last that arrived, whatever its clock says.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Latest {
+pub struct LatestPoint {
     /// The point.
     pub point: Point,
     /// How many points the series holds.
@@ -117,7 +117,7 @@ pub struct Series {
 
 /// A run that refers to a blob, or registered a model that does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Referrer {
+pub struct BlobReferrer {
     /// `run-17`, or the id that an SDK outside made.
     pub run: String,
     /// User that wrote its first record.
@@ -142,7 +142,7 @@ pub struct RegisteredModel {
 }
 
 /// A parameter as MLflow writes it: text as it is, and scalars as Python prints them.
-pub fn plain_param(value: &serde_json::Value) -> String {
+pub fn format_param(value: &serde_json::Value) -> String {
     match value {
         serde_json::Value::String(text) => text.clone(),
         serde_json::Value::Bool(true) => "True".to_owned(),
@@ -154,5 +154,5 @@ pub fn plain_param(value: &serde_json::Value) -> String {
 
 /// The same for a parameter as it is stored.
 pub(crate) fn param_text(json: &str) -> String {
-    serde_json::from_str(json).map_or_else(|_| json.to_owned(), |value| plain_param(&value))
+    serde_json::from_str(json).map_or_else(|_| json.to_owned(), |value| format_param(&value))
 }

@@ -11,8 +11,8 @@ use crate::journal::{Body, Record};
 use crate::names::is_tracked_run;
 use crate::runs::append;
 use crate::store::Tracking;
-use crate::store::requests::{BOOKS, Change, MODELS, Write};
-use crate::views::{Appended, Author, Past};
+use crate::store::requests::{ACCOUNTING_LOCK, Change, MODELS_LOCK, WriteRequest};
+use crate::views::{AppendResult, AttemptFence, Author};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use platform_spec::OutboxRecord;
@@ -24,20 +24,20 @@ use tokio::time::Instant;
 
 /// Writes committed together at most: enough to share one sync between all that wait on a busy
 /// platform, few enough that the first does not wait for long.
-const GROUP: usize = 64;
+const MAX_GROUP_SIZE: usize = 64;
 /// Writes that may wait for the writer; the limit on pending bytes is reached first.
-const PENDING_WRITES: usize = 256;
+const WRITE_QUEUE_CAPACITY: usize = 256;
 /// Run ids that a slow listener of [`Tracking::changed`] may lag behind before it is told that it
 /// missed some.
 const CHANGED_BACKLOG: usize = 1024;
 /// How often a database that is away is asked for.
-const CONNECT_AGAIN: Duration = Duration::from_secs(1);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What to tell whom once the transaction is on disk.
-enum Answer {
+enum PendingReply {
     Append(
-        oneshot::Sender<Result<Appended, TrackingError>>,
-        Result<Appended, TrackingError>,
+        oneshot::Sender<Result<AppendResult, TrackingError>>,
+        Result<AppendResult, TrackingError>,
     ),
     Export(
         oneshot::Sender<Result<u64, TrackingError>>,
@@ -46,11 +46,11 @@ enum Answer {
     Change(Box<dyn Change>),
 }
 
-impl Answer {
+impl PendingReply {
     fn fail(&mut self, error: &TrackingError) {
         match self {
-            Self::Append(_, answer) => *answer = Err(error.clone()),
-            Self::Export(_, answer) => *answer = Err(error.clone()),
+            Self::Append(_, response) => *response = Err(error.clone()),
+            Self::Export(_, response) => *response = Err(error.clone()),
             Self::Change(change) => change.fail(error.clone()),
         }
     }
@@ -58,9 +58,9 @@ impl Answer {
     /// A caller that has gone away does not need its answer.
     fn send(self) {
         match self {
-            Self::Append(reply, answer) => drop(reply.send(answer)),
-            Self::Export(reply, answer) => drop(reply.send(answer)),
-            Self::Change(change) => change.answer(),
+            Self::Append(reply, response) => drop(reply.send(response)),
+            Self::Export(reply, response) => drop(reply.send(response)),
+            Self::Change(change) => change.respond(),
         }
     }
 }
@@ -77,13 +77,13 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Writes until the last sender is gone, or asks to close.
-    pub(crate) async fn run(mut self, mut waiting: mpsc::Receiver<Write>) {
-        let mut group = Vec::with_capacity(GROUP);
+    pub(crate) async fn run(mut self, mut queue: mpsc::Receiver<WriteRequest>) {
+        let mut group = Vec::with_capacity(MAX_GROUP_SIZE);
         let mut closing = None;
-        let mut connect_at = Instant::now() + CONNECT_AGAIN;
+        let mut connect_at = Instant::now() + RECONNECT_INTERVAL;
         while closing.is_none() {
             tokio::select! {
-                received = waiting.recv_many(&mut group, GROUP) => {
+                received = queue.recv_many(&mut group, MAX_GROUP_SIZE) => {
                     if received == 0 {
                         break;
                     }
@@ -91,7 +91,7 @@ impl Writer {
                 }
                 () = tokio::time::sleep_until(connect_at), if self.connection.is_none() => {
                     self.connect().await;
-                    connect_at = Instant::now() + CONNECT_AGAIN;
+                    connect_at = Instant::now() + RECONNECT_INTERVAL;
                 }
             }
         }
@@ -106,42 +106,41 @@ impl Writer {
     }
 
     /// Stores what came together, answers it, and says whether to close.
-    async fn store(&mut self, group: &mut Vec<Write>) -> Option<oneshot::Sender<()>> {
+    async fn store(&mut self, group: &mut Vec<WriteRequest>) -> Option<oneshot::Sender<()>> {
         let mut closing = None;
-        let mut answers = Vec::with_capacity(group.len());
+        let mut replies = Vec::with_capacity(group.len());
         let mut runs = BTreeSet::new();
-        let mut stored = Vec::with_capacity(group.len());
+        let mut ops = Vec::with_capacity(group.len());
         for write in group.drain(..) {
             match write {
-                Write::Append(append) => {
-                    answers.push(Answer::Append(append.reply, Err(not_reached())));
-                    stored.push(Stored::Append {
+                WriteRequest::Append(append) => {
+                    replies.push(PendingReply::Append(append.reply, Err(not_attempted())));
+                    ops.push(WriteOp::Append {
                         run: append.run,
                         author: append.author,
                         writer: append.writer,
                         records: append.records,
-                        past: append.past,
+                        fence: append.fence,
                     });
                 }
-                Write::Export { records, reply } => {
-                    answers.push(Answer::Export(reply, Err(not_reached())));
-                    stored.push(Stored::Export { records });
+                WriteRequest::Export { records, reply } => {
+                    replies.push(PendingReply::Export(reply, Err(not_attempted())));
+                    ops.push(WriteOp::Export { records });
                 }
-                Write::Change(change) => {
-                    stored.push(Stored::Change {
+                WriteRequest::Change(change) => {
+                    ops.push(WriteOp::Change {
                         lock: change.lock().to_owned(),
                     });
-                    answers.push(Answer::Change(change));
+                    replies.push(PendingReply::Change(change));
                 }
                 // What came behind it in the same group is still written.
-                Write::Close { reply } => closing = Some(reply),
+                WriteRequest::Close { reply } => closing = Some(reply),
             }
         }
         let outcome = match &mut self.connection {
             Some(connection) => {
                 // This is the only writer: a panic on one request's input must not end it.
-                let committed =
-                    AssertUnwindSafe(commit(connection, stored, &mut answers, &mut runs));
+                let committed = AssertUnwindSafe(commit(connection, ops, &mut replies, &mut runs));
                 match committed.catch_unwind().await {
                     Ok(committed) => committed.map_err(TrackingError::from),
                     Err(_) => Err(TrackingError::Unavailable(
@@ -149,17 +148,19 @@ impl Writer {
                     )),
                 }
             }
-            None => Err(self.outage.borrow().clone().unwrap_or_else(not_reached)),
+            None => Err(self.outage.borrow().clone().unwrap_or_else(not_attempted)),
         };
         if let Err(error) = outcome {
-            tracing::error!(calls = answers.len(), %error, "nothing of these calls was stored");
-            answers.iter_mut().for_each(|answer| answer.fail(&error));
+            tracing::error!(calls = replies.len(), %error, "nothing of these calls was stored");
+            replies
+                .iter_mut()
+                .for_each(|response| response.fail(&error));
             runs.clear();
             if self.connection.is_some() {
                 self.connect().await;
             }
         }
-        answers.into_iter().for_each(Answer::send);
+        replies.into_iter().for_each(PendingReply::send);
         for run in runs {
             // Nobody listening is no error.
             let _ = self.changed.send(run);
@@ -192,18 +193,18 @@ impl Writer {
     }
 }
 
-fn not_reached() -> TrackingError {
+fn not_attempted() -> TrackingError {
     TrackingError::Unavailable("the write was not reached".to_owned())
 }
 
 /// A write without its reply.
-enum Stored {
+enum WriteOp {
     Append {
         run: String,
         author: Author,
         writer: String,
         records: Vec<Record>,
-        past: Past,
+        fence: AttemptFence,
     },
     Export {
         records: Vec<OutboxRecord>,
@@ -213,7 +214,7 @@ enum Stored {
     },
 }
 
-impl Stored {
+impl WriteOp {
     /// What no other coordinator may write meanwhile. Runs are locked as a whole: their writers share
     /// their metrics.
     fn locks(&self) -> impl Iterator<Item = &str> {
@@ -222,10 +223,10 @@ impl Stored {
                 let registers = |record: &Record| matches!(record.body, Ok(Body::Model { .. }));
                 (
                     run.as_str(),
-                    records.iter().any(registers).then_some(MODELS),
+                    records.iter().any(registers).then_some(MODELS_LOCK),
                 )
             }
-            Self::Export { .. } => (BOOKS, None),
+            Self::Export { .. } => (ACCOUNTING_LOCK, None),
             Self::Change { lock } => (lock.as_str(), None),
         };
         std::iter::once(first).chain(second)
@@ -234,35 +235,36 @@ impl Stored {
 
 async fn commit(
     connection: &mut Connection,
-    writes: Vec<Stored>,
-    answers: &mut [Answer],
+    writes: Vec<WriteOp>,
+    replies: &mut [PendingReply],
     runs: &mut BTreeSet<String>,
 ) -> Result<(), sqlx::Error> {
     let mut transaction = connection
-        .begin(writes.iter().flat_map(Stored::locks))
+        .begin(writes.iter().flat_map(WriteOp::locks))
         .await?;
-    for (write, answer) in writes.into_iter().zip(answers.iter_mut()) {
-        match (write, answer) {
+    for (write, response) in writes.into_iter().zip(replies.iter_mut()) {
+        match (write, response) {
             (
-                Stored::Append {
+                WriteOp::Append {
                     run,
                     author,
                     writer,
                     records,
-                    past,
+                    fence,
                 },
-                Answer::Append(_, answer),
+                PendingReply::Append(_, response),
             ) => {
-                let stored = append::store(&mut transaction, &run, &author, &writer, records, past);
-                *answer = stored.await?;
-                if answer.is_ok() {
+                let stored =
+                    append::store(&mut transaction, &run, &author, &writer, records, fence);
+                *response = stored.await?;
+                if response.is_ok() {
                     runs.insert(run);
                 }
             }
-            (Stored::Export { records }, Answer::Export(_, answer)) => {
-                *answer = export::store(&mut transaction, &records).await?;
+            (WriteOp::Export { records }, PendingReply::Export(_, response)) => {
+                *response = export::store(&mut transaction, &records).await?;
             }
-            (Stored::Change { lock }, Answer::Change(change)) => {
+            (WriteOp::Change { lock }, PendingReply::Change(change)) => {
                 change.store(&mut transaction).await?;
                 if is_tracked_run(&lock) {
                     runs.insert(lock);
@@ -272,9 +274,9 @@ async fn commit(
             _ => unreachable!("a write and its answer are of one kind"),
         }
     }
-    let number = transaction.count().await?;
+    let number = transaction.increment_counter().await?;
     transaction.commit().await?;
-    connection.committed(number);
+    connection.record_commit(number);
     Ok(())
 }
 
@@ -288,14 +290,14 @@ impl Tracking {
         Box::pin(async move {
             let (connection, outage) = match database.connect().await {
                 Ok(connection) => (Some(connection), None),
-                Err(error) if database.may_come_back(&error) => {
+                Err(error) if database.is_transient(&error) => {
                     tracing::warn!(%error, "the platform starts without its tracking store, and goes on asking for it");
                     (None, Some(error))
                 }
                 Err(error) => return Err(error),
             };
-            let (outage, watched) = watch::channel(outage);
-            let (writes, waiting) = mpsc::channel(PENDING_WRITES);
+            let (outage, outage_rx) = watch::channel(outage);
+            let (writes, queue) = mpsc::channel(WRITE_QUEUE_CAPACITY);
             let (changed, _) = broadcast::channel(CHANGED_BACKLOG);
             let writer = Writer {
                 database: database.clone(),
@@ -303,8 +305,8 @@ impl Tracking {
                 outage,
                 changed: changed.clone(),
             };
-            tokio::spawn(writer.run(waiting));
-            Ok(Self::new(database.readers(), watched, writes, changed))
+            tokio::spawn(writer.run(queue));
+            Ok(Self::new(database.readers(), outage_rx, writes, changed))
         })
     }
 }
@@ -318,8 +320,8 @@ mod tests {
     use sqlx::sqlite::SqliteConnectOptions;
     use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-    use super::{Appended, Author, Past, Write, Writer};
-    use crate::database::{Commits, Connection, Database};
+    use super::{AppendResult, AttemptFence, Author, WriteRequest, Writer};
+    use crate::database::{CommitCounter, Connection, Database};
     use crate::store::requests::Append;
 
     fn ana() -> Author {
@@ -329,22 +331,25 @@ mod tests {
         }
     }
 
-    async fn append(writes: &mpsc::Sender<Write>, lines: &str) -> Result<Appended, TrackingError> {
-        let (reply, answer) = oneshot::channel();
+    async fn append(
+        writes: &mpsc::Sender<WriteRequest>,
+        lines: &str,
+    ) -> Result<AppendResult, TrackingError> {
+        let (reply, response) = oneshot::channel();
         let append = Append {
             run: "run-1".into(),
             author: ana(),
             writer: "w-1".into(),
             records: crate::journal::parse(lines.as_bytes()).unwrap(),
-            past: Past::default(),
+            fence: AttemptFence::default(),
             reply,
         };
-        assert!(writes.send(Write::Append(append)).await.is_ok());
-        answer.await.unwrap()
+        assert!(writes.send(WriteRequest::Append(append)).await.is_ok());
+        response.await.unwrap()
     }
 
     #[tokio::test]
-    async fn a_full_disk_stores_nothing_of_the_call_and_the_same_lines_fit_later() {
+    async fn append_on_full_disk_is_atomic_and_retryable() {
         let folder = tempfile::tempdir().unwrap();
         let database = Database::sqlite(folder.path());
         let first = "{\"s\":1,\"k\":\"params\",\"params\":{\"a\":1}}\n";
@@ -362,14 +367,17 @@ mod tests {
             .connect()
             .await
             .unwrap();
-        let (writes, waiting) = mpsc::channel(1);
+        let (writes, queue) = mpsc::channel(1);
         let writer = Writer {
             database: database.clone(),
-            connection: Some(Connection::Sqlite(connection, Commits::open(folder.path()))),
+            connection: Some(Connection::Sqlite(
+                connection,
+                CommitCounter::open(folder.path()),
+            )),
             outage: watch::channel(None).0,
             changed: broadcast::channel(1).0,
         };
-        tokio::spawn(writer.run(waiting));
+        tokio::spawn(writer.run(queue));
         let large = format!(
             "{{\"s\":2,\"k\":\"params\",\"params\":{{\"small\":1}}}}\n{{\"s\":3,\"k\":\"params\",\"params\":{{\"large\":\"{}\"}}}}\n",
             "x".repeat(200_000)

@@ -3,17 +3,17 @@
 use crate::coordinator::CallError;
 use crate::state::Shared;
 use platform_transport::TransportError;
-use platform_transport::{Identity, LIFETIME, Request};
+use platform_transport::{CERTIFICATE_LIFETIME, Identity, SigningRequest};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Why there is none.
 #[derive(Debug, thiserror::Error)]
-enum Uncertified {
+enum CertificateError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error(transparent)]
@@ -22,42 +22,42 @@ enum Uncertified {
 
 /// Gets a certificate, however long it takes. A coordinator that serves alone gives none and needs none: it has no
 /// nodes elsewhere.
-pub async fn get(shared: &Shared) {
-    let Some(authority) = shared.coordinator.authority.as_deref() else {
+pub async fn obtain(shared: &Shared) {
+    let Some(ca_pem) = shared.coordinator.ca_pem.as_deref() else {
         return;
     };
-    while let Err(error) = certify(shared, authority).await {
+    while let Err(error) = request_certificate(shared, ca_pem).await {
         tracing::warn!(%error, "no certificate for this gateway yet");
-        if matches!(&error, Uncertified::Call(CallError::Refused { status, .. }) if status.is_client_error())
+        if matches!(&error, CertificateError::Call(CallError::Rejected { status, .. }) if status.is_client_error())
         {
             // It will not be given one soon, and can serve the models of its own machine.
             return;
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// Gets another one whenever half of a life is over, until told to stop.
-pub async fn renew(shared: Arc<Shared>, stops: CancellationToken) {
+pub async fn renew(shared: Arc<Shared>, shutdown: CancellationToken) {
     let renewed = async {
         loop {
-            sleep(LIFETIME / 2).await;
-            get(&shared).await;
+            sleep(CERTIFICATE_LIFETIME / 2).await;
+            obtain(&shared).await;
         }
     };
-    stops.run_until_cancelled(renewed).await;
+    shutdown.run_until_cancelled(renewed).await;
 }
 
-async fn certify(shared: &Shared, authority: &str) -> Result<(), Uncertified> {
-    let Request {
+async fn request_certificate(shared: &Shared, ca_pem: &str) -> Result<(), CertificateError> {
+    let SigningRequest {
         key_pem,
         request_pem,
-    } = Request::new()?;
-    let certificate = shared.coordinator.certify(request_pem).await?;
+    } = SigningRequest::new()?;
+    let certificate = shared.coordinator.request_certificate(request_pem).await?;
     match shared.identity.get() {
         Some(identity) => identity.renew(&certificate, &key_pem)?,
         None => {
-            let identity = Identity::new(authority, &certificate, &key_pem)?;
+            let identity = Identity::new(ca_pem, &certificate, &key_pem)?;
             // One at a time is asked for: nobody else has set it.
             let _ = shared.identity.set(identity);
         }

@@ -11,22 +11,22 @@ use tokio_util::sync::CancellationToken;
 /// A coordinator that restarts is found again within the maximum delay.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// A token that is refused is refused until a person acts.
-const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+const REJECTED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Keeps to the newest table until told to stop. While nobody answers, the last one holds.
-pub async fn follow(shared: Arc<Shared>, stops: CancellationToken) {
+pub async fn watch(shared: Arc<Shared>, shutdown: CancellationToken) {
     // Before it has one, the replicas of other machines are out of reach.
-    let certified = certificate::get(&shared);
-    if stops.run_until_cancelled(certified).await.is_none() {
+    let certified = certificate::obtain(&shared);
+    if shutdown.run_until_cancelled(certified).await.is_none() {
         return;
     }
     let (mut after, mut failures) = (None, 0);
     loop {
-        let asked = shared.coordinator.routes(after);
-        let Some(answered) = stops.run_until_cancelled(asked).await else {
+        let request = shared.coordinator.routes(after);
+        let Some(response) = shutdown.run_until_cancelled(request).await else {
             return;
         };
-        let pause = match answered {
+        let delay = match response {
             Ok(table) => {
                 failures = 0;
                 if after != Some(table.index) {
@@ -36,7 +36,7 @@ pub async fn follow(shared: Arc<Shared>, stops: CancellationToken) {
                         "a new table"
                     );
                     after = Some(table.index);
-                    shared.follow(table);
+                    shared.update_routes(table);
                     continue;
                 }
                 BACKOFF.delay(0)
@@ -48,13 +48,15 @@ pub async fn follow(shared: Arc<Shared>, stops: CancellationToken) {
                 }
                 failures += 1;
                 match error {
-                    CallError::Refused { status, .. } if status.is_client_error() => REFUSED_PAUSE,
+                    CallError::Rejected { status, .. } if status.is_client_error() => {
+                        REJECTED_RETRY_DELAY
+                    }
                     _ => BACKOFF.delay(failures),
                 }
             }
         };
-        if stops
-            .run_until_cancelled(tokio::time::sleep(pause))
+        if shutdown
+            .run_until_cancelled(tokio::time::sleep(delay))
             .await
             .is_none()
         {

@@ -8,32 +8,39 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tells each second what was seen, and once more at the end.
-pub async fn report(shared: Arc<Shared>, stops: CancellationToken) {
-    let mut untold = Vec::new();
-    let mut turns = tokio::time::interval(REPORT_EVERY);
-    turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+pub async fn report(shared: Arc<Shared>, shutdown: CancellationToken) {
+    let mut unreported = Vec::new();
+    let mut ticker = tokio::time::interval(REPORT_INTERVAL);
+    ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        let is_last = stops.run_until_cancelled(turns.tick()).await.is_none();
-        let (counts, settled, ways) = {
+        let is_last = shutdown.run_until_cancelled(ticker.tick()).await.is_none();
+        let (counts, oldest_table, pools) = {
             let mut routing = shared.routing();
-            (routing.take_counts(), routing.settled(), routing.ways())
+            (
+                routing.take_counts(),
+                routing.oldest_active_table(),
+                routing.upstreams(),
+            )
         };
-        ways.iter().for_each(|lines| lines.close_idle());
+        pools.iter().for_each(|pool| pool.close_idle());
         metrics::publish(&counts);
-        merge(&mut untold, counts.iter().map(crate::core::Counted::told));
-        if let Some(routes) = settled {
+        merge(
+            &mut unreported,
+            counts.iter().map(crate::core::TrafficCounters::to_report),
+        );
+        if let Some(routes) = oldest_table {
             let report = TrafficReport {
                 gateway: shared.name.clone(),
                 url: shared.url.clone(),
                 routes,
-                versions: std::mem::take(&mut untold),
+                versions: std::mem::take(&mut unreported),
             };
             if let Err(error) = shared.coordinator.report(&report).await {
                 tracing::debug!(%error, "the traffic is told again with the next");
-                untold = report.versions;
+                unreported = report.versions;
             }
         }
         if is_last {

@@ -48,13 +48,13 @@ impl Activity {
     }
 
     /// Whether nothing has happened, and not because of the gateway: the caller neither asks nor reads.
-    pub fn is_quiet(&self, since: Mark) -> bool {
+    pub fn is_inactive(&self, since: Mark) -> bool {
         self.latest == since && self.waiting == 0
     }
 
     /// Whether it is quiet, and closing it would lose no answer.
     pub fn is_idle(&self, since: Mark) -> bool {
-        self.is_quiet(since) && self.unsent.is_empty()
+        self.is_inactive(since) && self.unsent.is_empty()
     }
 
     /// Whether the caller has left one answer unread, whatever it does with the others.
@@ -68,31 +68,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_not_quiet_while_any_of_its_requests_waits() {
+    fn connection_is_active_while_any_request_waits() {
         let mut activity = Activity::default();
         activity.begin_wait();
         activity.begin_wait();
         activity.end_wait();
         let mark = activity.mark();
-        assert!(!activity.is_quiet(mark));
+        assert!(!activity.is_inactive(mark));
         activity.end_wait();
-        assert!(!activity.is_quiet(mark), "a request has just ended");
+        assert!(!activity.is_inactive(mark), "a request has just ended");
         assert!(activity.is_idle(activity.mark()));
     }
 
     #[test]
-    fn an_unread_answer_is_quiet_but_not_idle() {
+    fn unread_response_is_inactive_but_not_idle() {
         let mut activity = Activity::default();
         let chunk = activity.queue();
         let mark = activity.mark();
-        assert!(activity.is_quiet(mark) && !activity.is_idle(mark));
+        assert!(activity.is_inactive(mark) && !activity.is_idle(mark));
         activity.dequeue(chunk);
-        assert!(!activity.is_quiet(mark));
+        assert!(!activity.is_inactive(mark));
         assert!(activity.is_idle(activity.mark()));
     }
 
     #[test]
-    fn other_answers_do_not_hide_one_that_is_not_read() {
+    fn detects_stalled_response_despite_other_activity() {
         let mut activity = Activity::default();
         let before = activity.mark();
         let unread = activity.queue();
@@ -100,7 +100,7 @@ mod tests {
         let mark = activity.mark();
         let other = activity.queue();
         activity.dequeue(other);
-        assert!(!activity.is_quiet(mark) && activity.is_stalled(mark));
+        assert!(!activity.is_inactive(mark) && activity.is_stalled(mark));
         activity.dequeue(unread);
         assert!(!activity.is_stalled(mark));
     }

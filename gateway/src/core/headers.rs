@@ -11,7 +11,7 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
-const LONGEST_REQUEST_ID: usize = 128;
+const MAX_REQUEST_ID_LEN: usize = 128;
 
 /// Where a request came from.
 #[derive(Debug, Clone)]
@@ -23,9 +23,11 @@ pub struct Origin {
 }
 
 /// The name by which a request goes on: the caller's own, or one that is made for it.
-pub fn request_id(given: &HeaderMap, make: impl FnOnce() -> HeaderValue) -> HeaderValue {
-    let given = given.get(REQUEST_ID).filter(|value| is_request_id(value));
-    given.cloned().unwrap_or_else(make)
+pub fn request_id(incoming: &HeaderMap, generate: impl FnOnce() -> HeaderValue) -> HeaderValue {
+    let incoming = incoming
+        .get(REQUEST_ID)
+        .filter(|value| is_request_id(value));
+    incoming.cloned().unwrap_or_else(generate)
 }
 
 /// `GATEWAY-NUMBER`, with the number in hexadecimal. Written by hand: `format!` took 2 % of a request's instructions.
@@ -57,7 +59,7 @@ pub fn from_http2(headers: &mut HeaderMap, uri: &Uri) {
 }
 
 /// Whether a header is for the next neighbour alone.
-fn is_between_neighbours(name: &HeaderName) -> bool {
+fn is_hop_by_hop(name: &HeaderName) -> bool {
     matches!(
         *name,
         header::CONNECTION
@@ -72,20 +74,20 @@ fn is_between_neighbours(name: &HeaderName) -> bool {
 }
 
 /// What a replica is sent of a caller's headers. The map that came stays whole: it may be needed again.
-pub fn to_replica(given: &HeaderMap, origin: &Origin, id: HeaderValue) -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(given.len() + 4);
-    for (name, value) in given {
+pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) -> HeaderMap {
+    let mut headers = HeaderMap::with_capacity(incoming.len() + 4);
+    for (name, value) in incoming {
         // The token opens the platform, and the model is somebody's code. `expect` is answered here.
-        let stays = is_between_neighbours(name)
+        let is_stripped = is_hop_by_hop(name)
             || *name == header::AUTHORIZATION
             || *name == header::EXPECT
             || *name == FORWARDED_PROTO
             || *name == FORWARDED_HOST;
-        if !stays {
+        if !is_stripped {
             headers.append(name, value.clone());
         }
     }
-    remove_named(&mut headers, given);
+    remove_connection_options(&mut headers, incoming);
     headers.insert(REQUEST_ID, id);
     let chain = match headers.get(FORWARDED_FOR) {
         None => origin.address.clone(),
@@ -97,21 +99,21 @@ pub fn to_replica(given: &HeaderMap, origin: &Origin, id: HeaderValue) -> Header
     };
     headers.insert(FORWARDED_FOR, chain);
     headers.insert(FORWARDED_PROTO, origin.scheme.clone());
-    if let Some(host) = given.get(header::HOST) {
+    if let Some(host) = incoming.get(header::HOST) {
         headers.insert(FORWARDED_HOST, host.clone());
     }
     headers
 }
 
 /// Leaves in a replica's answer what is for the caller.
-pub fn to_caller(headers: &mut HeaderMap) {
+pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     // Most answers have none, and one pass over a few names is cheaper than a lookup for each of these.
-    if !headers.keys().any(is_between_neighbours) {
+    if !headers.keys().any(is_hop_by_hop) {
         return;
     }
     if let Some(named) = headers.remove(header::CONNECTION) {
         let one = HeaderMap::from_iter([(header::CONNECTION, named)]);
-        remove_named(headers, &one);
+        remove_connection_options(headers, &one);
     }
     for name in [
         header::TRANSFER_ENCODING,
@@ -126,7 +128,7 @@ pub fn to_caller(headers: &mut HeaderMap) {
 }
 
 /// Removes what the `connection` headers of a message name.
-fn remove_named(headers: &mut HeaderMap, message: &HeaderMap) {
+fn remove_connection_options(headers: &mut HeaderMap, message: &HeaderMap) {
     for value in message.get_all(header::CONNECTION) {
         for name in value.as_bytes().split(|byte| *byte == b',') {
             let name = name.trim_ascii();
@@ -135,9 +137,9 @@ fn remove_named(headers: &mut HeaderMap, message: &HeaderMap) {
                 continue;
             }
             // Whoever names these wants to have a message misread.
-            let is_needed = [header::HOST, header::CONTENT_LENGTH, header::CONTENT_TYPE];
+            let protected = [header::HOST, header::CONTENT_LENGTH, header::CONTENT_TYPE];
             if let Ok(name) = HeaderName::from_bytes(name)
-                && !is_needed.contains(&name)
+                && !protected.contains(&name)
             {
                 headers.remove(name);
             }
@@ -147,7 +149,7 @@ fn remove_named(headers: &mut HeaderMap, message: &HeaderMap) {
 
 fn is_request_id(value: &HeaderValue) -> bool {
     let bytes = value.as_bytes();
-    (1..=LONGEST_REQUEST_ID).contains(&bytes.len())
+    (1..=MAX_REQUEST_ID_LEN).contains(&bytes.len())
         && bytes
             .iter()
             .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(byte))
@@ -157,25 +159,25 @@ fn is_request_id(value: &HeaderValue) -> bool {
 mod tests {
     use super::*;
 
-    fn map(lines: &[(&'static str, &'static str)]) -> HeaderMap {
+    fn map(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        for (name, value) in lines {
+        for (name, value) in pairs {
             headers.append(*name, HeaderValue::from_static(value));
         }
         headers
     }
 
-    fn sent(lines: &[(&'static str, &'static str)]) -> HeaderMap {
+    fn forwarded(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
         let origin = Origin {
             address: HeaderValue::from_static("10.0.0.7"),
             scheme: HeaderValue::from_static("https"),
         };
-        to_replica(&map(lines), &origin, HeaderValue::from_static("mine-7"))
+        upstream_headers(&map(pairs), &origin, HeaderValue::from_static("mine-7"))
     }
 
     #[test]
-    fn the_token_and_what_is_between_neighbours_never_reach_the_model() {
-        let headers = sent(&[
+    fn strips_token_and_hop_by_hop_request_headers() {
+        let headers = forwarded(&[
             ("host", "models.example"),
             ("authorization", "Bearer plt_secret"),
             ("connection", "close, X-Secret, host"),
@@ -207,29 +209,29 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_a_usable_name_is_given_one() {
-        for (given, expected) in [
+    fn generates_request_id_if_missing_or_invalid() {
+        for (incoming, expected) in [
             (None, "made"),
             (Some("mine-7"), "mine-7"),
             (Some(""), "made"),
             (Some("a b"), "made"),
         ] {
-            let headers = given.map(|given| (REQUEST_ID, HeaderValue::from_static(given)));
+            let headers = incoming.map(|incoming| (REQUEST_ID, HeaderValue::from_static(incoming)));
             let headers = HeaderMap::from_iter(headers);
             let id = request_id(&headers, || HeaderValue::from_static("made"));
-            assert_eq!(id, expected, "{given:?}");
+            assert_eq!(id, expected, "{incoming:?}");
         }
     }
 
     #[test]
-    fn a_numbered_name_is_hexadecimal_without_leading_zeros() {
+    fn request_id_is_hexadecimal_without_leading_zeros() {
         for number in [0, 1, 15, 16, 0xabc0, u64::MAX] {
             assert_eq!(numbered_request_id("g", number), format!("g-{number:x}"));
         }
     }
 
     #[test]
-    fn an_answer_keeps_what_is_for_the_caller() {
+    fn strips_hop_by_hop_response_headers() {
         let mut headers = map(&[
             ("connection", "x-inner"),
             ("x-inner", "1"),
@@ -238,7 +240,7 @@ mod tests {
             ("content-type", "text/event-stream"),
             ("retry-after", "1"),
         ]);
-        to_caller(&mut headers);
+        strip_hop_by_hop(&mut headers);
         assert_eq!(
             headers,
             map(&[("content-type", "text/event-stream"), ("retry-after", "1")])

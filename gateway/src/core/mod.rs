@@ -18,15 +18,16 @@ mod traffic;
 
 pub use activity::{Activity, Mark};
 pub use headers::{
-    Origin, REQUEST_ID, from_http2, numbered_request_id, request_id, to_caller, to_replica,
+    Origin, REQUEST_ID, from_http2, numbered_request_id, request_id, strip_hop_by_hop,
+    upstream_headers,
 };
-pub use health::Heard;
-pub use path::Asked;
-pub use rate_limit::Allowance;
-pub use retry::{Failure, may_be_repeated};
-pub use routing::{Ending, NoWay, Routing, Ticket, Tried, Way};
-pub use token_cache::{Caller, Callers, Known, TokenHash, Verdict};
-pub use traffic::{Counted, merge};
+pub use health::Outcome;
+pub use path::RequestTarget;
+pub use rate_limit::RateLimiter;
+pub use retry::{Failure, is_retryable};
+pub use routing::{Completion, RetryState, RouteError, Routing, Selection, Ticket};
+pub use token_cache::{Caller, TokenCache, TokenHash, TokenStatus, Validation};
+pub use traffic::{TrafficCounters, merge};
 
 /// Microseconds of a second.
 const SECOND_US: u64 = 1_000_000;

@@ -2,7 +2,7 @@
 
 /// What a request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Asked<'a> {
+pub struct RequestTarget<'a> {
     /// Model.
     pub model: &'a str,
     /// Version, where it names one; else it follows production.
@@ -27,16 +27,16 @@ const PROTOCOLS: [(&str, &[&str]); 2] = [
     ("v2", &["/health/", "/models/"]),
 ];
 
-impl<'a> Asked<'a> {
+impl<'a> RequestTarget<'a> {
     /// Reads a path. `vN` right after the name is a version of the model, but for the routes of [`PROTOCOLS`].
     /// Those of one version are behind it: `/NAME/v7/v2/models/NAME/infer`.
-    pub fn of(path: &'a str) -> Self {
+    pub fn parse(path: &'a str) -> Self {
         let path = path.strip_prefix('/').unwrap_or(path);
         let (model, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
         let segment = rest.get(1..).unwrap_or_default();
         let segment = &segment[..segment.find('/').unwrap_or(segment.len())];
-        let behind = rest.get(1 + segment.len()..).unwrap_or_default();
-        let version = version(segment).filter(|_| !is_of_a_protocol(segment, behind));
+        let suffix = rest.get(1 + segment.len()..).unwrap_or_default();
+        let version = version(segment).filter(|_| !is_protocol_route(segment, suffix));
         let rest = match version {
             Some(_) => &rest[1 + segment.len()..],
             None => rest,
@@ -49,10 +49,10 @@ impl<'a> Asked<'a> {
     }
 }
 
-fn is_of_a_protocol(version: &str, behind: &str) -> bool {
+fn is_protocol_route(version: &str, suffix: &str) -> bool {
     let is_route = |route: &&str| match route.ends_with('/') {
-        true => behind.starts_with(*route),
-        false => behind == *route,
+        true => suffix.starts_with(*route),
+        false => suffix == *route,
     };
     PROTOCOLS
         .iter()
@@ -62,8 +62,8 @@ fn is_of_a_protocol(version: &str, behind: &str) -> bool {
 /// `v7`, and neither `v07` nor `v0`: each version has one address.
 fn version(segment: &str) -> Option<u64> {
     let digits = segment.strip_prefix('v')?;
-    let plain = digits.bytes().all(|byte| byte.is_ascii_digit()) && !digits.starts_with('0');
-    plain.then(|| digits.parse().ok())?
+    let is_canonical = digits.bytes().all(|byte| byte.is_ascii_digit()) && !digits.starts_with('0');
+    is_canonical.then(|| digits.parse().ok())?
 }
 
 #[cfg(test)]
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_names_a_model_perhaps_a_version_and_what_the_replica_is_asked() {
+    fn parses_model_version_and_replica_path() {
         for (path, model, version, rest) in [
             ("/churn", "churn", None, ""),
             ("/churn/", "churn", None, ""),
@@ -118,12 +118,12 @@ mod tests {
             ("*", "*", None, ""),
             ("", "", None, ""),
         ] {
-            let expected = Asked {
+            let expected = RequestTarget {
                 model,
                 version,
                 rest,
             };
-            assert_eq!(Asked::of(path), expected, "{path}");
+            assert_eq!(RequestTarget::parse(path), expected, "{path}");
         }
     }
 }

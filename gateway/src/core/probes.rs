@@ -4,53 +4,53 @@ use super::SECOND_US;
 use std::collections::VecDeque;
 
 /// Requests a second by which a version can be judged within a minute. With as many, nothing is asked.
-const ENOUGH_PER_SECOND: usize = 20;
+const TARGET_REQUESTS_PER_SECOND: usize = 20;
 /// A version that was registered without an example gets none while it is served; this is for what comes and
 /// goes, such as a replica that was being replaced.
-const WITHOUT_EXAMPLE_US: u64 = 60 * SECOND_US;
+const NO_EXAMPLE_BACKOFF_US: u64 = 60 * SECOND_US;
 
 /// What a version has seen lately.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct ProbeSchedule {
     /// When the last requests began, trials among them; no more than are enough.
-    began_us: VecDeque<u64>,
-    is_tried: bool,
+    started_us: VecDeque<u64>,
+    is_probing: bool,
     not_before_us: u64,
 }
 
-impl Seen {
+impl ProbeSchedule {
     /// A request begins.
-    pub fn begin(&mut self, now_us: u64) {
-        if self.began_us.len() == ENOUGH_PER_SECOND {
-            self.began_us.pop_front();
+    pub fn record_request(&mut self, now_us: u64) {
+        if self.started_us.len() == TARGET_REQUESTS_PER_SECOND {
+            self.started_us.pop_front();
         }
-        self.began_us.push_back(now_us);
+        self.started_us.push_back(now_us);
     }
 
     /// Whether the gateway is to ask.
     pub fn is_due(&self, now_us: u64) -> bool {
-        let is_enough = self.began_us.len() == ENOUGH_PER_SECOND
+        let is_enough = self.started_us.len() == TARGET_REQUESTS_PER_SECOND
             && self
-                .began_us
+                .started_us
                 .front()
                 .is_some_and(|first_us| now_us < first_us + SECOND_US);
-        !is_enough && !self.is_tried && now_us >= self.not_before_us
+        !is_enough && !self.is_probing && now_us >= self.not_before_us
     }
 
     /// The gateway asks.
-    pub fn begin_trial(&mut self) {
-        self.is_tried = true;
+    pub fn begin_probe(&mut self) {
+        self.is_probing = true;
     }
 
     /// A trial that began then has ended. The next waits for as long as this one took, so that trials never
     /// take more than half of a slow model's time.
-    pub fn end_trial(&mut self, began_us: u64, now_us: u64, has_example: bool) {
-        self.is_tried = false;
-        let pause_us = match has_example {
-            true => now_us.saturating_sub(began_us),
-            false => WITHOUT_EXAMPLE_US,
+    pub fn end_probe(&mut self, started_us: u64, now_us: u64, has_example: bool) {
+        self.is_probing = false;
+        let delay_us = match has_example {
+            true => now_us.saturating_sub(started_us),
+            false => NO_EXAMPLE_BACKOFF_US,
         };
-        self.not_before_us = now_us + pause_us;
+        self.not_before_us = now_us + delay_us;
     }
 }
 
@@ -59,19 +59,26 @@ mod tests {
     use super::*;
 
     /// Asks whenever it is due, at every twentieth of a second; answers how often that was.
-    fn trials(seen: &mut Seen, seconds: u64, takes_us: u64, others_per_second: u64) -> usize {
-        let (mut count, mut under_way) = (0, None);
+    fn count_probes(
+        schedule: &mut ProbeSchedule,
+        seconds: u64,
+        latency_us: u64,
+        others_per_second: u64,
+    ) -> usize {
+        let (mut count, mut in_flight) = (0, None);
         for now_us in (0..seconds * SECOND_US).step_by(1_000) {
             if others_per_second > 0 && now_us % (SECOND_US / others_per_second) == 0 {
-                seen.begin(now_us);
+                schedule.record_request(now_us);
             }
-            if let Some(began_us) = under_way.take_if(|began_us| now_us >= *began_us + takes_us) {
-                seen.end_trial(began_us, now_us, true);
+            if let Some(started_us) =
+                in_flight.take_if(|started_us| now_us >= *started_us + latency_us)
+            {
+                schedule.end_probe(started_us, now_us, true);
             }
-            if now_us % 50_000 == 0 && seen.is_due(now_us) {
-                seen.begin(now_us);
-                seen.begin_trial();
-                under_way = Some(now_us);
+            if now_us % 50_000 == 0 && schedule.is_due(now_us) {
+                schedule.record_request(now_us);
+                schedule.begin_probe();
+                in_flight = Some(now_us);
                 count += 1;
             }
         }
@@ -79,25 +86,37 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_version_is_asked_until_it_has_seen_twenty_requests_a_second() {
-        assert_eq!(trials(&mut Seen::default(), 10, 5_000, 0), 200);
-        let until_known = trials(&mut Seen::default(), 10, 5_000, 40);
-        assert!(until_known < 10, "{until_known} in the first half second");
-        let beside_eight = trials(&mut Seen::default(), 10, 5_000, 8);
-        assert!((110..=125).contains(&beside_eight), "{beside_eight}");
+    fn probes_top_up_traffic_to_twenty_requests_per_second() {
+        assert_eq!(
+            count_probes(&mut ProbeSchedule::default(), 10, 5_000, 0),
+            200
+        );
+        let during_warmup = count_probes(&mut ProbeSchedule::default(), 10, 5_000, 40);
+        assert!(
+            during_warmup < 10,
+            "{during_warmup} in the first half second"
+        );
+        let with_light_traffic = count_probes(&mut ProbeSchedule::default(), 10, 5_000, 8);
+        assert!(
+            (110..=125).contains(&with_light_traffic),
+            "{with_light_traffic}"
+        );
     }
 
     #[test]
-    fn trials_take_half_of_a_slow_models_time_at_most() {
-        assert_eq!(trials(&mut Seen::default(), 60, SECOND_US, 0), 30);
+    fn probes_use_at_most_half_of_slow_model_time() {
+        assert_eq!(
+            count_probes(&mut ProbeSchedule::default(), 60, SECOND_US, 0),
+            30
+        );
     }
 
     #[test]
-    fn a_version_without_an_example_is_left_in_peace() {
-        let mut seen = Seen::default();
-        seen.begin_trial();
-        seen.end_trial(0, 10, false);
-        assert!(!seen.is_due(10 + WITHOUT_EXAMPLE_US - 1));
-        assert!(seen.is_due(10 + WITHOUT_EXAMPLE_US));
+    fn backs_off_when_version_has_no_example() {
+        let mut schedule = ProbeSchedule::default();
+        schedule.begin_probe();
+        schedule.end_probe(0, 10, false);
+        assert!(!schedule.is_due(10 + NO_EXAMPLE_BACKOFF_US - 1));
+        assert!(schedule.is_due(10 + NO_EXAMPLE_BACKOFF_US));
     }
 }

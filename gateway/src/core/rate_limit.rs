@@ -9,16 +9,16 @@ const SECOND_NS: u64 = 1_000_000_000;
 ///
 /// A bucket is kept as the time at which it will be full again: one number a tenant, and nothing to fill.
 #[derive(Debug)]
-pub struct Allowance {
-    each_ns: u64,
+pub struct RateLimiter {
+    interval_ns: u64,
     full_at_ns: BTreeMap<String, u64>,
 }
 
-impl Allowance {
+impl RateLimiter {
     /// So many a second for each tenant.
     pub fn new(per_second: NonZeroU32) -> Self {
         Self {
-            each_ns: SECOND_NS / u64::from(per_second.get()),
+            interval_ns: SECOND_NS / u64::from(per_second.get()),
             full_at_ns: BTreeMap::new(),
         }
     }
@@ -28,18 +28,18 @@ impl Allowance {
     /// # Errors
     ///
     /// It is empty, and has one again after so many microseconds.
-    pub fn take(&mut self, tenant: &str, now_us: u64) -> Result<(), u64> {
+    pub fn try_acquire(&mut self, tenant: &str, now_us: u64) -> Result<(), u64> {
         let now_ns = now_us * 1_000;
         let full_at_ns = match self.full_at_ns.get_mut(tenant) {
             Some(full_at_ns) => full_at_ns,
             None => self.full_at_ns.entry(tenant.to_owned()).or_default(),
         };
-        let taken = now_ns.max(*full_at_ns) + self.each_ns;
-        let waits_ns = taken.saturating_sub(now_ns + SECOND_NS);
-        if waits_ns > 0 {
-            return Err(waits_ns.div_ceil(1_000));
+        let next_full_ns = now_ns.max(*full_at_ns) + self.interval_ns;
+        let wait_ns = next_full_ns.saturating_sub(now_ns + SECOND_NS);
+        if wait_ns > 0 {
+            return Err(wait_ns.div_ceil(1_000));
         }
-        *full_at_ns = taken;
+        *full_at_ns = next_full_ns;
         Ok(())
     }
 }
@@ -49,41 +49,45 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn allowance(per_second: u32) -> Allowance {
-        Allowance::new(NonZeroU32::new(per_second).unwrap())
+    fn limiter(per_second: u32) -> RateLimiter {
+        RateLimiter::new(NonZeroU32::new(per_second).unwrap())
     }
 
     #[test]
-    fn a_tenant_may_send_a_seconds_worth_at_once_and_then_waits_for_the_next() {
-        let mut allowance = allowance(10);
+    fn allows_one_second_burst_then_throttles() {
+        let mut limiter = limiter(10);
         for _ in 0..10 {
-            assert_eq!(allowance.take("research", 0), Ok(()));
+            assert_eq!(limiter.try_acquire("research", 0), Ok(()));
         }
-        assert_eq!(allowance.take("research", 0), Err(100_000));
-        assert_eq!(allowance.take("research", 60_000), Err(40_000));
-        assert_eq!(allowance.take("sales", 60_000), Ok(()), "each has its own");
-        assert_eq!(allowance.take("research", 100_000), Ok(()));
-        assert_eq!(allowance.take("research", 100_000), Err(100_000));
+        assert_eq!(limiter.try_acquire("research", 0), Err(100_000));
+        assert_eq!(limiter.try_acquire("research", 60_000), Err(40_000));
+        assert_eq!(
+            limiter.try_acquire("sales", 60_000),
+            Ok(()),
+            "each has its own"
+        );
+        assert_eq!(limiter.try_acquire("research", 100_000), Ok(()));
+        assert_eq!(limiter.try_acquire("research", 100_000), Err(100_000));
     }
 
     proptest! {
         #[test]
-        fn nobody_passes_the_rate_by_more_than_a_seconds_worth_and_who_keeps_it_is_never_refused(
+        fn bounds_greedy_clients_and_never_throttles_compliant_ones(
             per_second in 1_u32..2_000,
             pauses_us in proptest::collection::vec(0_u64..200_000, 1..300),
         ) {
-            let mut greedy = allowance(per_second);
-            let mut steady = allowance(per_second);
+            let mut greedy = limiter(per_second);
+            let mut steady = limiter(per_second);
             let (mut now_us, mut taken, mut next_us) = (0, 0_u64, 0);
             for pause_us in pauses_us {
                 now_us += pause_us;
-                while greedy.take("t", now_us).is_ok() {
+                while greedy.try_acquire("t", now_us).is_ok() {
                     taken += 1;
                 }
-                let most = u64::from(per_second) * (now_us + SECOND_NS / 1_000) / 1_000_000 + 1;
-                prop_assert!(taken <= most, "{} of {}", taken, most);
+                let limit = u64::from(per_second) * (now_us + SECOND_NS / 1_000) / 1_000_000 + 1;
+                prop_assert!(taken <= limit, "{} of {}", taken, limit);
                 if now_us >= next_us {
-                    prop_assert_eq!(steady.take("t", now_us), Ok(()));
+                    prop_assert_eq!(steady.try_acquire("t", now_us), Ok(()));
                     next_us = now_us + 1_000_000_u64.div_ceil(u64::from(per_second));
                 }
             }

@@ -21,7 +21,7 @@ pub enum Failure {
 
 impl Failure {
     /// Whether the replica surely has not begun with the request.
-    pub fn before_it_began(self) -> bool {
+    pub fn is_unprocessed(self) -> bool {
         matches!(
             self,
             Self::NoConnection | Self::AgentDown | Self::NotTaken | Self::Refused
@@ -33,9 +33,9 @@ impl Failure {
 ///
 /// A model may have side effects, so that only what surely was not begun is asked again; what only reads may
 /// be asked twice. Whoever waited in vain has waited long enough.
-pub fn may_be_repeated(method: &Method, whole: bool, failure: Failure) -> bool {
-    let only_reads = *method == Method::GET || *method == Method::HEAD;
-    whole && (failure.before_it_began() || (only_reads && failure == Failure::NoAnswer))
+pub fn is_retryable(method: &Method, is_buffered: bool, failure: Failure) -> bool {
+    let is_read_only = *method == Method::GET || *method == Method::HEAD;
+    is_buffered && (failure.is_unprocessed() || (is_read_only && failure == Failure::NoAnswer))
 }
 
 #[cfg(test)]
@@ -43,8 +43,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_surely_was_not_begun_is_repeated_and_what_only_reads_after_a_broken_answer_too() {
-        for (failure, a_post, a_get) in [
+    fn retries_only_unprocessed_or_read_only_requests() {
+        for (failure, retries_post, retries_get) in [
             (Failure::NoConnection, true, true),
             (Failure::NotTaken, true, true),
             (Failure::Refused, true, true),
@@ -52,21 +52,18 @@ mod tests {
             (Failure::Silent, false, false),
         ] {
             for (method, expected) in [
-                (Method::POST, a_post),
-                (Method::PUT, a_post),
-                (Method::DELETE, a_post),
-                (Method::GET, a_get),
-                (Method::HEAD, a_get),
+                (Method::POST, retries_post),
+                (Method::PUT, retries_post),
+                (Method::DELETE, retries_post),
+                (Method::GET, retries_get),
+                (Method::HEAD, retries_get),
             ] {
                 assert_eq!(
-                    may_be_repeated(&method, true, failure),
+                    is_retryable(&method, true, failure),
                     expected,
                     "{method} {failure:?}"
                 );
-                assert!(
-                    !may_be_repeated(&method, false, failure),
-                    "its body is gone"
-                );
+                assert!(!is_retryable(&method, false, failure), "its body is gone");
             }
         }
     }

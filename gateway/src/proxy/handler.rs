@@ -1,83 +1,84 @@
 //! One request: who calls, who answers, and whom else to ask when that fails.
 
-use super::auth::identify;
-use super::in_flight::UnderWay;
+use super::auth::authenticate;
+use super::in_flight::InFlightRequest;
 use super::probes;
-use super::response_body::Answer;
+use super::response_body::ResponseBody;
 use crate::core::{
-    Asked, Failure, NoWay, Origin, REQUEST_ID, Ticket, Tried, Way, from_http2, may_be_repeated,
-    request_id, to_caller, to_replica,
+    Failure, Origin, REQUEST_ID, RequestTarget, RetryState, RouteError, Selection, Ticket,
+    from_http2, is_retryable, request_id, strip_hop_by_hop, upstream_headers,
 };
-use crate::rejection::Refusal;
+use crate::rejection::Rejection;
 use crate::state::Shared;
-use crate::upstream::pool::{Answered, Lines, Unanswered};
-use crate::upstream::request_body::Sent;
+use crate::upstream::pool::{ConnectionPool, UpstreamError, UpstreamResponse};
+use crate::upstream::request_body::RequestBody;
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 use hyper::body::Incoming;
-use platform_transport::Stranger;
+use platform_transport::PreAuthGuard;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// A small body that has not come by then is not coming.
-const BODY_WITHIN: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for a first replica. Long enough for one that is being replaced; a model that is
 /// just being loaded may take minutes, which no caller would wait for.
-const HELD_FOR: Duration = Duration::from_secs(5);
+const REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a version that sleeps: it was asked before, so that its environment is likely there.
-const HELD_WHILE_IT_WAKES: Duration = Duration::from_secs(60);
+const COLD_START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request waits for a restarting agent: 30 s for the old one's last requests, and a default lease for
 /// the new one to start.
 const AGENT_RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between attempts to connect to a restarting agent.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Replicas that one request is sent to at most: when so many refuse, the next would too.
-const MOST_TRIES: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 /// Headers of one request. In HTTP/1.1 hyper has the same limit by default.
-const MOST_HEADERS: usize = 100;
+const MAX_HEADERS: usize = 100;
 
 /// Answers a request.
-pub async fn answer(
+pub async fn handle(
     shared: &Arc<Shared>,
     origin: &Origin,
-    stranger: &Stranger,
+    auth_guard: &PreAuthGuard,
     request: Request<Incoming>,
-) -> Response<Answer> {
+) -> Response<ResponseBody> {
     let mut id = request_id(request.headers(), || shared.request_id());
     let (mut parts, body) = request.into_parts();
     let is_http2 = parts.version == Version::HTTP_2;
     if is_http2 {
         from_http2(&mut parts.headers, &parts.uri);
     }
-    let answered = match parts.uri.path() == "/healthz" && parts.method == Method::GET {
+    let result = match parts.uri.path() == "/healthz" && parts.method == Method::GET {
         true => Ok(health(shared)),
-        false => Exchange::begin(shared, origin, stranger, &parts, &id, body).await,
+        false => Exchange::begin(shared, origin, auth_guard, &parts, &id, body).await,
     };
-    let mut answer = answered.unwrap_or_else(|refusal| refusal.answer().map(Answer::Whole));
+    let mut response =
+        result.unwrap_or_else(|rejection| rejection.into_response().map(ResponseBody::Buffered));
     // Keeps a value that never recurs out of the compression table of HTTP/2.
     id.set_sensitive(true);
-    answer.headers_mut().entry(REQUEST_ID).or_insert(id);
+    response.headers_mut().entry(REQUEST_ID).or_insert(id);
     // hyper leaves the body out by itself only in HTTP/1.1.
     if is_http2 && parts.method == Method::HEAD {
-        *answer.body_mut() = Answer::Whole(Bytes::new());
+        *response.body_mut() = ResponseBody::Buffered(Bytes::new());
     }
-    answer
+    response
 }
 
 /// Whether this gateway is to be sent requests: not before it knows where they go, and not when it leaves.
-fn health(shared: &Shared) -> Response<Answer> {
-    let is_well = !shared.leaves() && *shared.tables.borrow() > 0;
-    let (status, words) = match is_well {
+fn health(shared: &Shared) -> Response<ResponseBody> {
+    let is_healthy = !shared.is_draining() && *shared.tables.borrow() > 0;
+    let (status, body) = match is_healthy {
         true => (StatusCode::OK, "ok"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "not serving"),
     };
-    let mut answer = Response::new(Answer::Whole(Bytes::from_static(words.as_bytes())));
-    *answer.status_mut() = status;
-    answer
+    let mut response = Response::new(ResponseBody::Buffered(Bytes::from_static(body.as_bytes())));
+    *response.status_mut() = status;
+    response
 }
 
 /// A request while replicas are asked for its answer.
@@ -86,7 +87,7 @@ struct Exchange<'a> {
     origin: &'a Origin,
     parts: &'a Parts,
     id: &'a HeaderValue,
-    asked: Asked<'a>,
+    target: RequestTarget<'a>,
     uri: Uri,
 }
 
@@ -94,150 +95,181 @@ impl<'a> Exchange<'a> {
     async fn begin(
         shared: &'a Arc<Shared>,
         origin: &'a Origin,
-        stranger: &Stranger,
+        auth_guard: &PreAuthGuard,
         parts: &'a Parts,
         id: &'a HeaderValue,
         body: Incoming,
-    ) -> Result<Response<Answer>, Refusal> {
-        if parts.headers.len() > MOST_HEADERS {
-            return Err(Refusal::headers(parts.headers.len(), MOST_HEADERS));
+    ) -> Result<Response<ResponseBody>, Rejection> {
+        if parts.headers.len() > MAX_HEADERS {
+            return Err(Rejection::too_many_headers(
+                parts.headers.len(),
+                MAX_HEADERS,
+            ));
         }
-        let caller = identify(shared, &parts.headers).await?;
-        stranger.is_known_now();
+        let caller = authenticate(shared, &parts.headers).await?;
+        auth_guard.mark_authenticated();
         let permit = shared.admit()?;
-        shared.allow(&caller.tenant)?;
+        shared.check_rate_limit(&caller.tenant)?;
         // Before a replica is chosen: one that waits for a slow caller would be busy with nothing.
         let read = timeout(
-            BODY_WITHIN,
-            Sent::read(body, shared.config.largest_body_bytes),
+            BODY_TIMEOUT,
+            RequestBody::read(body, shared.config.max_body_bytes),
         );
-        let body = read.await.map_err(|_| Refusal::slow_body())?;
-        let body = body.map_err(|error| Refusal::body(&error))?;
-        let asked = Asked::of(parts.uri.path());
+        let body = read.await.map_err(|_| Rejection::body_timeout())?;
+        let body = body.map_err(|error| Rejection::invalid_body(&error))?;
+        let target = RequestTarget::parse(parts.uri.path());
         let exchange = Self {
             shared,
             origin,
             parts,
             id,
-            asked,
-            uri: path(&asked, parts)?.into(),
+            target,
+            uri: upstream_path(&target, parts)?.into(),
         };
-        if let Some(copy) = body.again()
-            && let Some(way) = shared.shadow(&exchange.asked)
+        if let Some(copy) = body.try_clone()
+            && let Some(selection) = shared.shadow(&exchange.target)
         {
-            exchange.copy(copy, way);
+            exchange.mirror(copy, selection);
         }
-        let mut answer = exchange.answer(body).await?;
-        answer.body_mut().hold(permit);
-        Ok(answer)
+        let mut response = exchange.forward(body).await?;
+        response.body_mut().hold_permit(permit);
+        Ok(response)
     }
 
     /// Asks another version the same. Whatever it answers, nobody is told.
-    fn copy(&self, body: Sent, way: Way<Arc<Lines>>) {
+    fn mirror(&self, body: RequestBody, selection: Selection<Arc<ConnectionPool>>) {
         let shared = Arc::clone(self.shared);
-        let like = self.request(Sent::Whole(Bytes::new()));
+        let template = self.request(RequestBody::Buffered(Bytes::new()));
         tokio::spawn(async move {
             let request = |body| {
                 let mut request = Request::new(body);
-                request.method_mut().clone_from(like.method());
-                request.uri_mut().clone_from(like.uri());
-                request.headers_mut().clone_from(like.headers());
+                request.method_mut().clone_from(template.method());
+                request.uri_mut().clone_from(template.uri());
+                request.headers_mut().clone_from(template.headers());
                 request
             };
-            probes::ask(&shared, way, body, request).await;
+            probes::send_and_discard(&shared, selection, body, request).await;
         });
     }
 
-    async fn answer(&self, mut body: Sent) -> Result<Response<Answer>, Refusal> {
-        let (method, silence) = (&self.parts.method, self.shared.config.answer_within);
-        let mut tried = Tried::default();
+    async fn forward(&self, mut body: RequestBody) -> Result<Response<ResponseBody>, Rejection> {
+        let (method, read_timeout) = (&self.parts.method, self.shared.config.response_timeout);
+        let mut tried = RetryState::default();
         // What the caller is told when nobody else can be asked.
-        let mut told = None;
+        let mut fallback = None;
         // What has ended one replica is asked of one more at most.
-        let mut has_broken_off = false;
+        let mut has_disconnected = false;
         // Set when the request first meets an agent that is down.
         let mut wait_until: Option<Instant> = None;
         loop {
-            let way = match self.choose(&mut tried).await {
-                Ok(way) => way,
-                Err(NoWay::AllTried) if tried.resume() => {
+            let selection = match self.choose(&mut tried).await {
+                Ok(selection) => selection,
+                Err(RouteError::AllTried) if tried.resume() => {
                     match self.shared.waiting.try_acquire() {
-                        Ok(_room) => tokio::time::sleep(RECONNECT_INTERVAL).await,
+                        Ok(_permit) => tokio::time::sleep(RECONNECT_INTERVAL).await,
                         // Too many wait already: the next failure is final.
                         Err(_) => wait_until = Some(Instant::now()),
                     }
                     continue;
                 }
-                Err(why) => return told.unwrap_or_else(|| Err(Refusal::no_way(&self.asked, &why))),
+                Err(reason) => {
+                    return fallback
+                        .unwrap_or_else(|| Err(Rejection::no_route(&self.target, &reason)));
+                }
             };
-            let mut under_way = UnderWay::begin(self.shared, way.ticket);
-            let is_last = tried.count() + 1 == MOST_TRIES;
-            let may_try_another =
-                |whole: bool, failure| !is_last && may_be_repeated(method, whole, failure);
-            let (failure, again) = match way.to.ask(body, |body| self.request(body), silence).await
+            let mut in_flight = InFlightRequest::begin(self.shared, selection.ticket);
+            let is_last = tried.count() + 1 == MAX_ATTEMPTS;
+            let can_retry =
+                |is_buffered: bool, failure| !is_last && is_retryable(method, is_buffered, failure);
+            let (failure, retry_body) = match selection
+                .upstream
+                .send(body, |body| self.request(body), read_timeout)
+                .await
             {
-                Ok(Answered {
-                    line,
+                Ok(UpstreamResponse {
+                    connection,
                     response,
-                    again,
+                    retry_body,
                 }) => {
-                    let refuses = response.status() == StatusCode::SERVICE_UNAVAILABLE
+                    let is_overloaded = response.status() == StatusCode::SERVICE_UNAVAILABLE
                         && response.headers().contains_key(header::RETRY_AFTER);
-                    let is_refused = refuses && may_try_another(again.is_some(), Failure::Refused);
-                    under_way.answered(response.status());
-                    let ticket = is_refused.then(|| under_way.refused());
+                    let is_rejected =
+                        is_overloaded && can_retry(retry_body.is_some(), Failure::Refused);
+                    in_flight.record_response(response.status());
+                    let ticket = is_rejected.then(|| in_flight.record_rejection());
                     let (mut head, incoming) = response.into_parts();
-                    match Answer::pass(incoming, way.to, line, under_way, silence).await {
-                        Ok(answer) => {
-                            to_caller(&mut head.headers);
-                            let answer = Ok(Response::from_parts(head, answer));
-                            let (Some(ticket), Some(again)) = (ticket, again) else {
-                                return answer;
+                    match ResponseBody::from_upstream(
+                        incoming,
+                        selection.upstream,
+                        connection,
+                        in_flight,
+                        read_timeout,
+                    )
+                    .await
+                    {
+                        Ok(reply) => {
+                            strip_hop_by_hop(&mut head.headers);
+                            let reply = Ok(Response::from_parts(head, reply));
+                            let (Some(ticket), Some(retry_body)) = (ticket, retry_body) else {
+                                return reply;
                             };
-                            tried.note(ticket, StatusCode::SERVICE_UNAVAILABLE.as_u16());
-                            told = Some(answer);
-                            body = again;
+                            tried.record_failure(ticket, StatusCode::SERVICE_UNAVAILABLE.as_u16());
+                            fallback = Some(reply);
+                            body = retry_body;
                             continue;
                         }
                         Err(broken) => {
-                            under_way = broken;
-                            (Failure::NoAnswer, again)
+                            in_flight = broken;
+                            (Failure::NoAnswer, retry_body)
                         }
                     }
                 }
-                Err(Unanswered::Failed(failure, Some(again)))
+                Err(UpstreamError::Failed(failure, Some(retry_body)))
                     if waits_for_agent(failure, &mut wait_until) =>
                 {
-                    tried.postpone(&under_way.passed_on(failure));
-                    body = again;
+                    tried.postpone(&in_flight.fail_for_retry(failure));
+                    body = retry_body;
                     continue;
                 }
-                Err(Unanswered::Failed(failure, again)) => (failure, again),
-                Err(Unanswered::Caller(error)) => {
-                    under_way.leave_out();
-                    return Err(Refusal::body(&error));
+                Err(UpstreamError::Failed(failure, retry_body)) => (failure, retry_body),
+                Err(UpstreamError::Caller(error)) => {
+                    in_flight.discard();
+                    return Err(Rejection::invalid_body(&error));
                 }
             };
-            let mut refusal = Refusal::failed(&self.asked, failure);
-            tracing::debug!(path = self.parts.uri.path(), ?failure, "a replica failed");
-            let mut may_go_on = may_try_another(again.is_some(), failure);
-            if failure == Failure::NoAnswer && again.is_some() && !may_go_on && !has_broken_off {
-                has_broken_off = true;
-                match self.why_it_broke_off(under_way.ticket()).await {
-                    Some(None) => may_go_on = !is_last,
-                    Some(Some(crash)) => refusal = Refusal::crashed(&self.asked, &crash),
+            let mut rejection = Rejection::replica_failed(&self.target, failure);
+            tracing::debug!(
+                upstream_path = self.parts.uri.path(),
+                ?failure,
+                "a replica failed"
+            );
+            let mut should_retry = can_retry(retry_body.is_some(), failure);
+            if failure == Failure::NoAnswer
+                && retry_body.is_some()
+                && !should_retry
+                && !has_disconnected
+            {
+                has_disconnected = true;
+                match self.crash_cause(in_flight.ticket()).await {
+                    Some(None) => should_retry = !is_last,
+                    Some(Some(crash)) => {
+                        rejection = Rejection::replica_crashed(&self.target, &crash)
+                    }
                     None => {}
                 }
             }
-            match again {
-                Some(again) if may_go_on => {
-                    tried.note(under_way.passed_on(failure), refusal.status().as_u16());
-                    told = Some(Err(refusal));
-                    body = again;
+            match retry_body {
+                Some(retry_body) if should_retry => {
+                    tried.record_failure(
+                        in_flight.fail_for_retry(failure),
+                        rejection.status().as_u16(),
+                    );
+                    fallback = Some(Err(rejection));
+                    body = retry_body;
                 }
                 _ => {
-                    under_way.failed(failure, refusal.status());
-                    return Err(refusal);
+                    in_flight.fail(failure, rejection.status());
+                    return Err(rejection);
                 }
             }
         }
@@ -245,7 +277,7 @@ impl<'a> Exchange<'a> {
 
     /// Whether a replica that had begun with the request crashed by itself, and how: then the request may be the
     /// cause. `None` where it may not be begun twice in any case, or nobody knows.
-    async fn why_it_broke_off(&self, ticket: &Ticket) -> Option<Option<String>> {
+    async fn crash_cause(&self, ticket: &Ticket) -> Option<Option<String>> {
         let replica = self.shared.routing().stateless_replica(ticket)?;
         match self.shared.coordinator.replica_end(&replica).await {
             Ok(end) => Some(end.crash),
@@ -257,43 +289,51 @@ impl<'a> Exchange<'a> {
     }
 
     /// Chooses a replica; a first one is waited for.
-    async fn choose(&self, tried: &mut Tried) -> Result<Way<Arc<Lines>>, NoWay> {
+    async fn choose(
+        &self,
+        tried: &mut RetryState,
+    ) -> Result<Selection<Arc<ConnectionPool>>, RouteError> {
         let shared = self.shared;
-        let mut choose = || shared.routing().choose(&self.asked, tried, shared.now_us());
+        let mut choose = || {
+            shared
+                .routing()
+                .choose(&self.target, tried, shared.now_us())
+        };
         let chosen = choose();
-        if !matches!(chosen, Err(NoWay::NoTable | NoWay::NotReady(_))) {
+        if !matches!(chosen, Err(RouteError::NoTable | RouteError::NotReady(_))) {
             return chosen;
         }
-        let Ok(_room) = shared.waiting.try_acquire() else {
+        let Ok(_permit) = shared.waiting.try_acquire() else {
             return chosen;
         };
         let mut tables = shared.tables.subscribe();
-        let is_asleep = shared.routing().begin_to_wait(&self.asked);
-        let _wait = Wait(self);
-        let held_for = if is_asleep {
-            HELD_WHILE_IT_WAKES
+        let is_asleep = shared.routing().begin_wait(&self.target);
+        let _wait = WaitGuard(self);
+        let max_wait = if is_asleep {
+            COLD_START_TIMEOUT
         } else {
-            HELD_FOR
+            REPLICA_WAIT_TIMEOUT
         };
-        let mut held = pin!(tokio::time::sleep(held_for));
+        let mut deadline = pin!(tokio::time::sleep(max_wait));
         loop {
             let chosen = choose();
-            if !matches!(chosen, Err(NoWay::NoTable | NoWay::NotReady(_))) {
+            if !matches!(chosen, Err(RouteError::NoTable | RouteError::NotReady(_))) {
                 return chosen;
             }
             tokio::select! {
                 _ = tables.changed() => {}
-                () = &mut held => return chosen,
+                () = &mut deadline => return chosen,
             }
         }
     }
 
     /// The request as a replica is sent it.
-    fn request(&self, body: Sent) -> Request<Sent> {
+    fn request(&self, body: RequestBody) -> Request<RequestBody> {
         let mut request = Request::new(body);
         *request.method_mut() = self.parts.method.clone();
         *request.uri_mut() = self.uri.clone();
-        *request.headers_mut() = to_replica(&self.parts.headers, self.origin, self.id.clone());
+        *request.headers_mut() =
+            upstream_headers(&self.parts.headers, self.origin, self.id.clone());
         request
     }
 }
@@ -310,23 +350,27 @@ fn waits_for_agent(failure: Failure, deadline: &mut Option<Instant>) -> bool {
 }
 
 /// A request that waits for a first replica, until this is dropped.
-struct Wait<'a>(&'a Exchange<'a>);
+struct WaitGuard<'a>(&'a Exchange<'a>);
 
-impl Drop for Wait<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
-        self.0.shared.routing().end_to_wait(&self.0.asked);
+        self.0.shared.routing().end_wait(&self.0.target);
     }
 }
 
 /// What a replica is asked for: by default a prediction, and for whoever only looks, how to ask for one.
-fn path(asked: &Asked<'_>, parts: &Parts) -> Result<PathAndQuery, Refusal> {
-    let reads = parts.method == Method::GET || parts.method == Method::HEAD;
-    let default = if reads { "/openapi.json" } else { "/predict" };
-    let path = match (asked.rest, parts.uri.query()) {
+fn upstream_path(target: &RequestTarget<'_>, parts: &Parts) -> Result<PathAndQuery, Rejection> {
+    let is_read_only = parts.method == Method::GET || parts.method == Method::HEAD;
+    let default = if is_read_only {
+        "/openapi.json"
+    } else {
+        "/predict"
+    };
+    let path = match (target.rest, parts.uri.query()) {
         ("", None) => Ok(PathAndQuery::from_static(default)),
         ("", Some(query)) => PathAndQuery::try_from(format!("{default}?{query}")),
         (rest, None) => PathAndQuery::try_from(rest),
         (rest, Some(query)) => PathAndQuery::try_from(format!("{rest}?{query}")),
     };
-    path.map_err(|_| Refusal::path(parts.uri.path()))
+    path.map_err(|_| Rejection::invalid_path(parts.uri.path()))
 }

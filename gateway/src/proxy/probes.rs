@@ -1,11 +1,11 @@
 //! Asks quiet versions that are on trial for the example that they were registered with.
 
-use super::in_flight::UnderWay;
-use super::response_body::Answer;
-use crate::core::{Failure, Way};
+use super::in_flight::InFlightRequest;
+use super::response_body::ResponseBody;
+use crate::core::{Failure, Selection};
 use crate::state::Shared;
-use crate::upstream::pool::{Lines, Unanswered};
-use crate::upstream::request_body::Sent;
+use crate::upstream::pool::{ConnectionPool, UpstreamError};
+use crate::upstream::request_body::RequestBody;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::BodyExt as _;
@@ -14,72 +14,80 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Twenty times a second, which is as often as any version is asked.
-const LOOKS_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Asks whenever it is due, until told to stop.
-pub async fn run(shared: Arc<Shared>, stops: CancellationToken) {
+pub async fn run(shared: Arc<Shared>, shutdown: CancellationToken) {
     let mut tables = shared.tables.subscribe();
-    let mut looks = tokio::time::interval(LOOKS_EVERY);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
+    ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         // Nothing turns while nothing is on trial.
-        let has_trials = shared.routing().has_trials();
-        let waits = async {
-            match has_trials {
-                true => drop(looks.tick().await),
+        let has_canaries = shared.routing().has_canaries();
+        let wakeup = async {
+            match has_canaries {
+                true => drop(ticker.tick().await),
                 false => drop(tables.changed().await),
             }
         };
-        if stops.run_until_cancelled(waits).await.is_none() {
+        if shutdown.run_until_cancelled(wakeup).await.is_none() {
             return;
         }
-        let trials = shared.routing().trials(shared.now_us());
-        for way in trials {
+        let probes = shared.routing().start_probes(shared.now_us());
+        for selection in probes {
             let shared = Arc::clone(&shared);
-            let nothing = Sent::Whole(Bytes::new());
-            tokio::spawn(async move { ask(&shared, way, nothing, request).await });
+            let empty = RequestBody::Buffered(Bytes::new());
+            tokio::spawn(async move { send_and_discard(&shared, selection, empty, request).await });
         }
     }
 }
 
 /// Asks a replica for an answer that nobody waits for: how it does is all that counts.
-pub async fn ask(
+pub async fn send_and_discard(
     shared: &Arc<Shared>,
-    way: Way<Arc<Lines>>,
-    body: Sent,
-    request: impl Fn(Sent) -> Request<Sent>,
+    selection: Selection<Arc<ConnectionPool>>,
+    body: RequestBody,
+    request: impl Fn(RequestBody) -> Request<RequestBody>,
 ) {
-    let mut under_way = UnderWay::begin(shared, way.ticket);
-    let silence = shared.config.answer_within;
-    let answered = match way.to.ask(body, request, silence).await {
-        Ok(answered) => answered,
-        Err(Unanswered::Failed(Failure::Silent, _)) => {
-            return under_way.failed(Failure::Silent, StatusCode::GATEWAY_TIMEOUT);
+    let mut in_flight = InFlightRequest::begin(shared, selection.ticket);
+    let read_timeout = shared.config.response_timeout;
+    let upstream = match selection.upstream.send(body, request, read_timeout).await {
+        Ok(upstream) => upstream,
+        Err(UpstreamError::Failed(Failure::Silent, _)) => {
+            return in_flight.fail(Failure::Silent, StatusCode::GATEWAY_TIMEOUT);
         }
         // Says nothing about the version, and must not roll it back.
-        Err(Unanswered::Failed(Failure::AgentDown, _)) => {
-            return drop(under_way.passed_on(Failure::AgentDown));
+        Err(UpstreamError::Failed(Failure::AgentDown, _)) => {
+            return drop(in_flight.fail_for_retry(Failure::AgentDown));
         }
-        Err(Unanswered::Failed(failure, _)) => {
-            return under_way.failed(failure, StatusCode::BAD_GATEWAY);
+        Err(UpstreamError::Failed(failure, _)) => {
+            return in_flight.fail(failure, StatusCode::BAD_GATEWAY);
         }
-        Err(Unanswered::Caller(_)) => return under_way.leave_out(),
+        Err(UpstreamError::Caller(_)) => return in_flight.discard(),
     };
-    under_way.answered(answered.response.status());
-    match answered.response.status() {
-        StatusCode::NOT_FOUND => return under_way.had_nothing_to_answer(),
+    in_flight.record_response(upstream.response.status());
+    match upstream.response.status() {
+        StatusCode::NOT_FOUND => return in_flight.finish_uncounted(),
         // It has enough to do with others.
-        StatusCode::SERVICE_UNAVAILABLE => return drop(under_way.passed_on(Failure::Refused)),
+        StatusCode::SERVICE_UNAVAILABLE => return drop(in_flight.fail_for_retry(Failure::Refused)),
         _ => {}
     }
-    let body = answered.response.into_body();
-    match Answer::pass(body, way.to, answered.line, under_way, silence).await {
-        Ok(answer) => drop(answer.collect().await),
-        Err(under_way) => under_way.failed(Failure::NoAnswer, StatusCode::BAD_GATEWAY),
+    let body = upstream.response.into_body();
+    match ResponseBody::from_upstream(
+        body,
+        selection.upstream,
+        upstream.connection,
+        in_flight,
+        read_timeout,
+    )
+    .await
+    {
+        Ok(response) => drop(response.collect().await),
+        Err(in_flight) => in_flight.fail(Failure::NoAnswer, StatusCode::BAD_GATEWAY),
     }
 }
 
-fn request(body: Sent) -> Request<Sent> {
+fn request(body: RequestBody) -> Request<RequestBody> {
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;
     *request.uri_mut() = Uri::from_static("/example");

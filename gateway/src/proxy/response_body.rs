@@ -1,7 +1,7 @@
 //! Response bodies: buffered if they arrive with their headers, otherwise streamed from the replica.
 
-use super::in_flight::UnderWay;
-use crate::upstream::pool::{BrokenOff, Line, Lines};
+use super::in_flight::InFlightRequest;
+use crate::upstream::pool::{ConnectionPool, PooledConnection, ResponseAborted};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::future::poll_fn;
@@ -12,139 +12,147 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// What a caller is answered.
-pub enum Answer {
+pub enum ResponseBody {
     /// All of it.
-    Whole(Bytes),
+    Buffered(Bytes),
     /// As it comes from the replica.
-    Passed(Box<Passed>),
+    Streaming(Box<ResponseStream>),
 }
 
 /// An answer on its way through.
-pub struct Passed {
+pub struct ResponseStream {
     body: Incoming,
     /// What has been looked at already.
-    begun: Option<Frame<Bytes>>,
-    lines: Arc<Lines>,
-    line: Option<Line>,
+    peeked: Option<Frame<Bytes>>,
+    pool: Arc<ConnectionPool>,
+    connection: Option<PooledConnection>,
     /// Ends with the answer.
-    under_way: Option<UnderWay>,
+    in_flight: Option<InFlightRequest>,
     /// A replica that says nothing for so long in the middle of an answer has broken off.
-    silence: Duration,
+    read_timeout: Duration,
     /// Counts the request as in progress.
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Answer {
+impl ResponseBody {
     /// Passes an answer on, whose head has come. Most have come whole with it, and are done with at once.
     ///
     /// # Errors
     ///
     /// It broke off before any of its body had come.
-    pub async fn pass(
+    pub async fn from_upstream(
         body: Incoming,
-        lines: Arc<Lines>,
-        line: Line,
-        under_way: UnderWay,
-        silence: Duration,
-    ) -> Result<Self, UnderWay> {
-        let mut passed = Passed {
+        pool: Arc<ConnectionPool>,
+        connection: PooledConnection,
+        in_flight: InFlightRequest,
+        read_timeout: Duration,
+    ) -> Result<Self, InFlightRequest> {
+        let mut stream = ResponseStream {
             body,
-            begun: None,
-            lines,
-            line: Some(line),
-            under_way: Some(under_way),
-            silence,
+            peeked: None,
+            pool,
+            connection: Some(connection),
+            in_flight: Some(in_flight),
+            read_timeout,
             permit: None,
         };
-        let first = poll_fn(|context| Poll::Ready(passed.next(context))).await;
+        let first = poll_fn(|context| Poll::Ready(stream.next(context))).await;
         match first {
             Poll::Pending => {
-                if let Some(line) = &mut passed.line {
-                    line.listen(silence);
+                if let Some(connection) = &mut stream.connection {
+                    connection.reset_timer(read_timeout);
                 }
             }
-            Poll::Ready(None) => return Ok(Self::Whole(Bytes::new())),
-            Poll::Ready(Some(Ok(frame))) if passed.line.is_none() => {
-                return Ok(Self::Whole(frame.into_data().unwrap_or_default()));
+            Poll::Ready(None) => return Ok(Self::Buffered(Bytes::new())),
+            Poll::Ready(Some(Ok(frame))) if stream.connection.is_none() => {
+                return Ok(Self::Buffered(frame.into_data().unwrap_or_default()));
             }
-            Poll::Ready(Some(Ok(frame))) => passed.begun = Some(frame),
-            Poll::Ready(Some(Err(BrokenOff))) => {
-                if let Some(under_way) = passed.under_way.take() {
-                    return Err(under_way);
+            Poll::Ready(Some(Ok(frame))) => stream.peeked = Some(frame),
+            Poll::Ready(Some(Err(ResponseAborted))) => {
+                if let Some(in_flight) = stream.in_flight.take() {
+                    return Err(in_flight);
                 }
             }
         }
-        Ok(Self::Passed(Box::new(passed)))
+        Ok(Self::Streaming(Box::new(stream)))
     }
 
     /// Keeps the request's permit for as long as the answer occupies a replica.
-    pub fn hold(&mut self, permit: OwnedSemaphorePermit) {
-        if let Self::Passed(passed) = self {
-            passed.permit = Some(permit);
+    pub fn hold_permit(&mut self, permit: OwnedSemaphorePermit) {
+        if let Self::Streaming(stream) = self {
+            stream.permit = Some(permit);
         }
     }
 }
 
-impl Passed {
-    fn next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
-        if let Some(begun) = self.begun.take() {
-            return Poll::Ready(Some(Ok(begun)));
+impl ResponseStream {
+    fn next(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ResponseAborted>>> {
+        if let Some(peeked) = self.peeked.take() {
+            return Poll::Ready(Some(Ok(peeked)));
         }
-        let Some(line) = &mut self.line else {
+        let Some(connection) = &mut self.connection else {
             return Poll::Ready(None);
         };
-        let frame = ready!(line.poll_frame(&mut self.body, context)).transpose();
+        let frame = ready!(connection.poll_frame(&mut self.body, context)).transpose();
         match &frame {
-            Ok(Some(_)) if !self.body.is_end_stream() => line.listen(self.silence),
+            Ok(Some(_)) if !self.body.is_end_stream() => connection.reset_timer(self.read_timeout),
             Ok(_) => self.end(),
-            Err(BrokenOff) => {}
+            Err(ResponseAborted) => {}
         }
         Poll::Ready(frame.transpose())
     }
 
     fn end(&mut self) {
-        if let Some(line) = self.line.take() {
-            self.lines.keep(line);
+        if let Some(connection) = self.connection.take() {
+            self.pool.release(connection);
         }
-        self.under_way = None;
+        self.in_flight = None;
         self.permit = None;
     }
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = BrokenOff;
+    type Error = ResponseAborted;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
-        let passed = match self.get_mut() {
-            Self::Whole(bytes) if bytes.is_empty() => return Poll::Ready(None),
-            Self::Whole(bytes) => return Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Self::Passed(passed) => passed,
+    ) -> Poll<Option<Result<Frame<Bytes>, ResponseAborted>>> {
+        let stream = match self.get_mut() {
+            Self::Buffered(bytes) if bytes.is_empty() => return Poll::Ready(None),
+            Self::Buffered(bytes) => {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes)))));
+            }
+            Self::Streaming(stream) => stream,
         };
-        let next = ready!(passed.next(context));
-        if let (Some(Err(_)), Some(under_way)) = (&next, &mut passed.under_way) {
-            under_way.broke_off();
+        let next = ready!(stream.next(context));
+        if let (Some(Err(_)), Some(in_flight)) = (&next, &mut stream.in_flight) {
+            in_flight.record_abort();
         }
         Poll::Ready(next)
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Self::Whole(bytes) => bytes.is_empty(),
-            Self::Passed(passed) => passed.begun.is_none() && passed.line.is_none(),
+            Self::Buffered(bytes) => bytes.is_empty(),
+            Self::Streaming(stream) => stream.peeked.is_none() && stream.connection.is_none(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Self::Passed(passed) => {
-                let begun = passed.begun.as_ref().and_then(Frame::data_ref);
-                match (passed.body.size_hint().exact(), begun.map_or(0, Bytes::len)) {
-                    (Some(rest), begun) => SizeHint::with_exact(rest + begun as u64),
+            Self::Buffered(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Self::Streaming(stream) => {
+                let peeked = stream.peeked.as_ref().and_then(Frame::data_ref);
+                match (
+                    stream.body.size_hint().exact(),
+                    peeked.map_or(0, Bytes::len),
+                ) {
+                    (Some(rest), peeked) => SizeHint::with_exact(rest + peeked as u64),
                     (None, _) => SizeHint::default(),
                 }
             }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// All threads share the lock of the routing, so more would mostly wait for it.
-const MOST_THREADS: usize = 16;
+const MAX_THREADS: usize = 16;
 
 thread_local! {
     static NUMBER: Cell<usize> = const { Cell::new(0) };
@@ -22,7 +22,7 @@ thread_local! {
 pub fn count() -> usize {
     static COUNT: LazyLock<usize> = LazyLock::new(|| {
         let processors = std::thread::available_parallelism();
-        processors.map_or(1, NonZeroUsize::get).min(MOST_THREADS)
+        processors.map_or(1, NonZeroUsize::get).min(MAX_THREADS)
     });
     *COUNT
 }
@@ -33,27 +33,27 @@ pub fn current() -> usize {
 }
 
 /// The running threads. They end, with all their tasks, when this is dropped.
-pub struct Threads {
-    threads: Vec<Thread>,
+pub struct WorkerPool {
+    threads: Vec<Worker>,
     _stop: DropGuard,
 }
 
-struct Thread {
+struct Worker {
     runtime: Handle,
     /// Each task holds a clone, so that the reference count is the thread's load.
     load: Arc<()>,
 }
 
-impl Threads {
+impl WorkerPool {
     /// Starts them.
     ///
     /// # Errors
     ///
     /// The process may have no more threads or files.
     pub fn start() -> io::Result<Self> {
-        let stops = CancellationToken::new();
-        let stop = stops.clone().drop_guard();
-        let threads = (0..count()).map(|number| Thread::start(number, stops.clone()));
+        let shutdown = CancellationToken::new();
+        let stop = shutdown.clone().drop_guard();
+        let threads = (0..count()).map(|index| Worker::start(index, shutdown.clone()));
         Ok(Self {
             threads: threads.collect::<io::Result<_>>()?,
             _stop: stop,
@@ -74,19 +74,19 @@ impl Threads {
     }
 }
 
-impl Thread {
-    fn start(number: usize, stops: CancellationToken) -> io::Result<Self> {
+impl Worker {
+    fn start(index: usize, shutdown: CancellationToken) -> io::Result<Self> {
         // The runtime is built on its thread: if that could not be started, dropping the runtime here would panic.
         let (sender, started) = std::sync::mpsc::channel();
         let run = move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {
-                NUMBER.set(number);
+                NUMBER.set(index);
                 let _ = sender.send(Ok(runtime.handle().clone()));
-                runtime.block_on(stops.cancelled());
+                runtime.block_on(shutdown.cancelled());
             }
             Err(error) => drop(sender.send(Err(error))),
         };
-        let name = format!("gateway-{number}");
+        let name = format!("gateway-{index}");
         std::thread::Builder::new().name(name).spawn(run)?;
         Ok(Self {
             runtime: started.recv().map_err(io::Error::other)??,

@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// A part that goes on waking itself wants to yield: after so many polls, other tasks get their turn.
-const MOST_POLLS: usize = 4;
+const MAX_POLLS: usize = 4;
 
 /// The waker of one part of a task.
 #[derive(Debug)]
-pub struct Wakeups {
+pub struct WakeFilter {
     signal: Arc<Signal>,
     waker: Waker,
 }
@@ -49,7 +49,7 @@ impl Wake for Signal {
     }
 }
 
-impl Wakeups {
+impl WakeFilter {
     /// For a part that has not been polled yet.
     pub fn new() -> Self {
         let signal = Arc::new(Signal {
@@ -64,14 +64,14 @@ impl Wakeups {
     pub fn poll<T>(
         &self,
         context: &mut Context<'_>,
-        mut part: impl FnMut(&mut Context<'_>) -> Poll<T>,
+        mut inner: impl FnMut(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
         let is_woken = &self.signal.is_woken;
-        for _ in 0..MOST_POLLS {
+        for _ in 0..MAX_POLLS {
             if !(is_woken.load(Ordering::Acquire) && is_woken.swap(false, Ordering::AcqRel)) {
                 break;
             }
-            if let Poll::Ready(value) = part(&mut Context::from_waker(&self.waker)) {
+            if let Poll::Ready(value) = inner(&mut Context::from_waker(&self.waker)) {
                 is_woken.store(true, Ordering::Release);
                 return Poll::Ready(value);
             }
@@ -92,7 +92,7 @@ impl Wakeups {
 
 /// Runs a future as a part of its task, with a waker of its own.
 pub async fn when_woken<F: Future>(future: F) -> F::Output {
-    let (wakeups, mut future) = (Wakeups::new(), pin!(future));
+    let (wakeups, mut future) = (WakeFilter::new(), pin!(future));
     poll_fn(|context| wakeups.poll(context, |context| future.as_mut().poll(context))).await
 }
 
@@ -102,22 +102,22 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
 
     #[derive(Default)]
-    struct Count(AtomicUsize);
+    struct WakeCounter(AtomicUsize);
 
-    impl Wake for Count {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    fn task() -> (Arc<Count>, Waker) {
-        let count = Arc::<Count>::default();
+    fn task() -> (Arc<WakeCounter>, Waker) {
+        let count = Arc::<WakeCounter>::default();
         (Arc::clone(&count), count.into())
     }
 
     #[test]
-    fn a_part_is_polled_again_only_after_it_has_woken_the_task_that_asked_last() {
-        let (wakeups, mut wakers) = (Wakeups::new(), Vec::new());
+    fn polls_only_after_wakeup_and_wakes_latest_task() {
+        let (wakeups, mut wakers) = (WakeFilter::new(), Vec::new());
         let tasks = [task(), task()];
         for (_, task) in &tasks {
             let polled = wakeups.poll(&mut Context::from_waker(task), |context| {
@@ -138,10 +138,10 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_wakes_itself_is_polled_again_at_once_but_not_forever() {
-        for (wakes, expected) in [(2, (3, 0)), (usize::MAX, (MOST_POLLS, 1))] {
+    fn self_waking_future_is_repolled_up_to_limit() {
+        for (wakes, expected) in [(2, (3, 0)), (usize::MAX, (MAX_POLLS, 1))] {
             let ((count, task), mut polls) = (task(), 0);
-            let polled = Wakeups::new().poll(&mut Context::from_waker(&task), |context| {
+            let polled = WakeFilter::new().poll(&mut Context::from_waker(&task), |context| {
                 polls += 1;
                 if polls <= wakes {
                     context.waker().wake_by_ref();

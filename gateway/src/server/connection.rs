@@ -1,6 +1,6 @@
 //! One connection of a caller, by HTTP/1.1 or HTTP/2: its limits, and when it is closed.
 
-use super::tracked_body::{Outgoing, Tracker};
+use super::tracked_body::{ActivityTracker, TrackedBody};
 use crate::core::{Activity, Mark, Origin};
 use crate::proxy::handler;
 use crate::runtime::wakeups::when_woken;
@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use platform_transport::Stranger;
+use platform_transport::PreAuthGuard;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -25,15 +25,15 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 
 /// Headers with the request's first line. Cookies and tokens of a company's own proxies fit.
-const LARGEST_HEAD_BYTES: u32 = 32 * 1024;
+const MAX_HEAD_BYTES: u32 = 32 * 1024;
 /// Concurrent requests on one HTTP/2 connection; RFC 9113 recommends no fewer.
-const MOST_STREAMS: u32 = 100;
+const MAX_STREAMS: u32 = 100;
 /// Request bodies that an HTTP/2 caller may send ahead of the gateway's reading.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
 /// A fraction of the connection's window, so that one upload that waits does not block the others.
 const STREAM_WINDOW_BYTES: u32 = CONNECTION_WINDOW_BYTES / 4;
 /// How long an idle HTTP/2 caller has to acknowledge GOAWAY. Blocking clients never do: they read only during a request.
-const GOAWAY_WITHIN: Duration = Duration::from_secs(1);
+const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 const ALPN_HTTP2: &[u8] = b"h2";
 
 /// Accepts TLS, and prefers HTTP/2 where the caller offers it.
@@ -46,10 +46,10 @@ pub fn acceptor(mut config: ServerConfig) -> TlsAcceptor {
 pub struct Connection {
     shared: Arc<Shared>,
     origin: Origin,
-    stranger: Arc<Stranger>,
+    auth_guard: Arc<PreAuthGuard>,
     /// Cancelled when the connection is to take no further requests.
-    closes: CancellationToken,
-    tracker: Tracker,
+    drain: CancellationToken,
+    tracker: ActivityTracker,
 }
 
 impl Connection {
@@ -57,15 +57,15 @@ impl Connection {
     pub fn new(
         shared: Arc<Shared>,
         origin: Origin,
-        stranger: Arc<Stranger>,
-        closes: &CancellationToken,
+        auth_guard: Arc<PreAuthGuard>,
+        drain: &CancellationToken,
     ) -> Arc<Self> {
         Arc::new(Self {
             shared,
             origin,
-            stranger,
-            closes: closes.child_token(),
-            tracker: Tracker::default(),
+            auth_guard,
+            drain: drain.child_token(),
+            tracker: ActivityTracker::default(),
         })
     }
 
@@ -79,10 +79,10 @@ impl Connection {
             }
         };
         // Also during the handshake, in the middle of a request's head, or between two requests.
-        let expelled = when_woken(Arc::clone(&self.stranger).has_to_leave());
+        let evicted = when_woken(Arc::clone(&self.auth_guard).evicted());
         tokio::select! {
             biased;
-            () = expelled => tracing::debug!("a caller did not authenticate in time"),
+            () = evicted => tracing::debug!("a caller did not authenticate in time"),
             () = served => {}
         }
     }
@@ -98,10 +98,10 @@ impl Connection {
     }
 
     async fn serve_http1(self: &Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static) {
-        let service = service_fn(|request| Arc::clone(self).answer(request));
+        let service = service_fn(|request| Arc::clone(self).handle(request));
         let http = http1::Builder::new()
             .header_read_timeout(None)
-            .max_header_size(LARGEST_HEAD_BYTES as usize)
+            .max_header_size(MAX_HEAD_BYTES as usize)
             .serve_connection(TokioIo::new(stream), service);
         let shut_down = http1::Connection::graceful_shutdown;
         self.drive(pin!(http), shut_down, Version::HTTP_11).await;
@@ -109,10 +109,10 @@ impl Connection {
 
     async fn serve_http2(self: &Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static) {
         // Boxed, because the future is moved several times before its task is spawned.
-        let service = service_fn(|request| Box::pin(Arc::clone(self).answer(request)));
+        let service = service_fn(|request| Box::pin(Arc::clone(self).handle(request)));
         let http = http2::Builder::new(TokioExecutor::new())
-            .max_header_list_size(LARGEST_HEAD_BYTES)
-            .max_concurrent_streams(MOST_STREAMS)
+            .max_header_list_size(MAX_HEAD_BYTES)
+            .max_concurrent_streams(MAX_STREAMS)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .serve_connection(TokioIo::new(stream), service);
@@ -125,31 +125,31 @@ impl Connection {
     where
         H: Future<Output = hyper::Result<()>>,
     {
-        let quiet_for = self.shared.config.quiet_for;
-        let mut quiet = pin!(self.until(quiet_for, Activity::is_quiet));
+        let idle_timeout = self.shared.config.idle_timeout;
+        let mut inactive = pin!(self.until(idle_timeout, Activity::is_inactive));
         let interrupted = when_woken(async {
             tokio::select! {
-                () = &mut quiet => true,
+                () = &mut inactive => true,
                 // An unread answer occupies a replica, and new requests must not keep it alive forever.
-                () = self.until(quiet_for, Activity::is_stalled) => false,
-                () = self.closes.cancelled() => false,
+                () = self.until(idle_timeout, Activity::is_stalled) => false,
+                () = self.drain.cancelled() => false,
             }
         });
-        let is_quiet = tokio::select! {
+        let is_inactive = tokio::select! {
             biased;
             ended = when_woken(&mut http) => return log_end(ended),
-            is_quiet = interrupted => is_quiet,
+            is_inactive = interrupted => is_inactive,
         };
         shut_down(http.as_mut());
-        if is_quiet {
+        if is_inactive {
             // One poll writes GOAWAY, if the caller still reads.
             let _ = poll_fn(|context| Poll::Ready(http.as_mut().poll(context))).await;
             return;
         }
         tokio::select! {
             ended = http => log_end(ended),
-            () = quiet => {}
-            () = self.until(GOAWAY_WITHIN, Activity::is_idle), if version == Version::HTTP_2 => {}
+            () = inactive => {}
+            () = self.until(GOAWAY_TIMEOUT, Activity::is_idle), if version == Version::HTTP_2 => {}
         }
     }
 
@@ -164,22 +164,23 @@ impl Connection {
         }
     }
 
-    async fn answer(
+    async fn handle(
         self: Arc<Self>,
         request: Request<Incoming>,
-    ) -> Result<Response<Outgoing>, Infallible> {
+    ) -> Result<Response<TrackedBody>, Infallible> {
         let version = request.version();
         let wait = self.tracker.wait();
-        let mut answer = handler::answer(&self.shared, &self.origin, &self.stranger, request).await;
-        if self.shared.leaves() {
+        let mut response =
+            handler::handle(&self.shared, &self.origin, &self.auth_guard, request).await;
+        if self.shared.is_draining() {
             if version == Version::HTTP_2 {
-                self.closes.cancel();
+                self.drain.cancel();
             } else {
                 let close = HeaderValue::from_static("close");
-                answer.headers_mut().insert(header::CONNECTION, close);
+                response.headers_mut().insert(header::CONNECTION, close);
             }
         }
-        Ok(answer.map(|answer| Outgoing::new(answer, wait)))
+        Ok(response.map(|response| TrackedBody::new(response, wait)))
     }
 }
 

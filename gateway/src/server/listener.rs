@@ -1,12 +1,12 @@
 //! The port: who comes in, by TLS or on this machine, and how everybody leaves when the gateway does.
 
 use super::connection::Connection;
-use crate::config::most_connections;
+use crate::config::max_connections;
 use crate::core::Origin;
-use crate::runtime::threads::Threads;
+use crate::runtime::threads::WorkerPool;
 use crate::state::Shared;
 use http::HeaderValue;
-use platform_transport::Strangers;
+use platform_transport::PreAuthLimiter;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,84 +18,84 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 /// What was sent before the door closed is still read.
-const LAST_WORDS: Duration = Duration::from_millis(100);
+const READ_GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// When the process has no more files to open, new callers wait for others to leave.
-const FULL_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Takes connections until told to stop, then sees everybody out.
 pub async fn serve(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,
-    threads: &Threads,
+    threads: &WorkerPool,
     shared: Arc<Shared>,
-    stops: CancellationToken,
+    shutdown: CancellationToken,
 ) {
-    let mut room = Room {
-        most_connections: most_connections() as usize,
-        strangers: Strangers::of_this_process(),
+    let mut server = Server {
+        max_connections: max_connections() as usize,
+        unauthenticated: PreAuthLimiter::from_fd_limit(),
         tls,
         threads,
         shared: Arc::clone(&shared),
-        closes: CancellationToken::new(),
+        drain: CancellationToken::new(),
         connections: JoinSet::new(),
     };
-    stops.run_until_cancelled(room.accept(&listener)).await;
+    shutdown.run_until_cancelled(server.accept(&listener)).await;
     // Whoever asks for its health goes elsewhere from now on, and connections end with their next answer.
-    shared.leave();
-    let _ = timeout(shared.config.linger, room.accept(&listener)).await;
+    shared.start_draining();
+    let _ = timeout(shared.config.linger, server.accept(&listener)).await;
     // Those who have knocked already are let in: the kernel would turn them away.
-    let _ = timeout(Duration::ZERO, room.accept(&listener)).await;
+    let _ = timeout(Duration::ZERO, server.accept(&listener)).await;
     drop(listener);
-    let _ = timeout(LAST_WORDS, room.empty()).await;
-    room.closes.cancel();
-    if timeout(shared.config.stop_within, room.empty())
+    let _ = timeout(READ_GRACE_PERIOD, server.join_connections()).await;
+    server.drain.cancel();
+    if timeout(shared.config.drain_timeout, server.join_connections())
         .await
         .is_err()
     {
         tracing::warn!(
-            connections = room.connections.len(),
+            connections = server.connections.len(),
             "requests were cut off"
         );
-        room.connections.shutdown().await;
+        server.connections.shutdown().await;
     }
     // Requests by HTTP/2 have tasks of their own, which end just after their connection.
-    shared.until_no_requests().await;
+    shared.wait_for_requests().await;
 }
 
-struct Room<'a> {
-    most_connections: usize,
-    strangers: Arc<Strangers>,
+struct Server<'a> {
+    max_connections: usize,
+    unauthenticated: Arc<PreAuthLimiter>,
     tls: Option<TlsAcceptor>,
-    threads: &'a Threads,
+    threads: &'a WorkerPool,
     shared: Arc<Shared>,
-    closes: CancellationToken,
+    drain: CancellationToken,
     connections: JoinSet<()>,
 }
 
-impl Room<'_> {
+impl Server<'_> {
     async fn accept(&mut self, listener: &TcpListener) {
         loop {
             let accepted = tokio::select! {
-                accepted = listener.accept(), if self.connections.len() < self.most_connections => accepted,
+                accepted = listener.accept(), if self.connections.len() < self.max_connections => accepted,
                 Some(_) = self.connections.join_next() => continue,
             };
             match accepted {
-                Ok((stream, address)) => self.admit(stream, address),
-                Err(error) if is_of_the_caller(&error) => {}
+                Ok((stream, address)) => self.spawn_connection(stream, address),
+                Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
                     tracing::warn!(%error, "no connection can be taken");
-                    sleep(FULL_PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
     }
 
     /// Waits until everybody has left.
-    async fn empty(&mut self) {
+    async fn join_connections(&mut self) {
         while self.connections.join_next().await.is_some() {}
     }
 
-    fn admit(&mut self, stream: TcpStream, address: SocketAddr) {
+    fn spawn_connection(&mut self, stream: TcpStream, address: SocketAddr) {
         // Small answers must not wait for more to send.
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "no TCP_NODELAY");
@@ -104,8 +104,8 @@ impl Room<'_> {
         let address = HeaderValue::try_from(address.ip().to_canonical().to_string());
         let address = address.unwrap_or(HeaderValue::from_static("unknown"));
         let origin = Origin { address, scheme };
-        let (shared, stranger) = (Arc::clone(&self.shared), self.strangers.admit());
-        let connection = Connection::new(shared, origin, stranger, &self.closes);
+        let (shared, auth_guard) = (Arc::clone(&self.shared), self.unauthenticated.admit());
+        let connection = Connection::new(shared, origin, auth_guard, &self.drain);
         // The socket moves from this runtime to that of its thread.
         let (stream, tls) = (stream.into_std(), self.tls.clone());
         self.threads.spawn(&mut self.connections, async move {
@@ -117,7 +117,7 @@ impl Room<'_> {
     }
 }
 
-fn is_of_the_caller(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted

@@ -2,8 +2,8 @@
 //! for the caller.
 
 use crate::core::{Activity, Mark};
-use crate::proxy::response_body::Answer;
-use crate::upstream::pool::BrokenOff;
+use crate::proxy::response_body::ResponseBody;
+use crate::upstream::pool::ResponseAborted;
 use bytes::{Buf, Bytes};
 use hyper::body::{Body, Frame, SizeHint};
 use std::pin::Pin;
@@ -12,18 +12,18 @@ use std::task::{Context, Poll, ready};
 
 /// The activity of one connection, shared with its requests.
 #[derive(Clone, Default)]
-pub struct Tracker(Arc<Mutex<Activity>>);
+pub struct ActivityTracker(Arc<Mutex<Activity>>);
 
-impl Tracker {
+impl ActivityTracker {
     /// Locks it.
     pub fn activity(&self) -> MutexGuard<'_, Activity> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A request has arrived and waits for its answer.
-    pub fn wait(&self) -> Wait {
+    pub fn wait(&self) -> ResponseWait {
         self.activity().begin_wait();
-        Wait {
+        ResponseWait {
             tracker: self.clone(),
             is_waiting: true,
         }
@@ -31,12 +31,12 @@ impl Tracker {
 }
 
 /// Counts a request as waiting while it does, and no longer once it is dropped.
-pub struct Wait {
-    tracker: Tracker,
+pub struct ResponseWait {
+    tracker: ActivityTracker,
     is_waiting: bool,
 }
 
-impl Wait {
+impl ResponseWait {
     fn set(&mut self, is_waiting: bool) {
         match (
             std::mem::replace(&mut self.is_waiting, is_waiting),
@@ -49,35 +49,35 @@ impl Wait {
     }
 }
 
-impl Drop for Wait {
+impl Drop for ResponseWait {
     fn drop(&mut self) {
         self.set(false);
     }
 }
 
 /// The body that hyper sends.
-pub struct Outgoing {
-    answer: Answer,
-    wait: Wait,
+pub struct TrackedBody {
+    body: ResponseBody,
+    wait: ResponseWait,
 }
 
-impl Outgoing {
+impl TrackedBody {
     /// The head of the answer is ready, which ends the wait.
-    pub fn new(answer: Answer, mut wait: Wait) -> Self {
+    pub fn new(body: ResponseBody, mut wait: ResponseWait) -> Self {
         wait.set(false);
-        Self { answer, wait }
+        Self { body, wait }
     }
 }
 
-impl Body for Outgoing {
+impl Body for TrackedBody {
     type Data = Chunk;
-    type Error = BrokenOff;
+    type Error = ResponseAborted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Chunk>, BrokenOff>>> {
-        let next = Pin::new(&mut self.answer).poll_frame(context);
+    ) -> Poll<Option<Result<Frame<Chunk>, ResponseAborted>>> {
+        let next = Pin::new(&mut self.body).poll_frame(context);
         self.wait.set(next.is_pending());
         let tracker = &self.wait.tracker;
         let chunk = |bytes| Chunk {
@@ -89,11 +89,11 @@ impl Body for Outgoing {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.answer.is_end_stream()
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.answer.size_hint()
+        self.body.size_hint()
     }
 }
 
@@ -101,7 +101,7 @@ impl Body for Outgoing {
 pub struct Chunk {
     bytes: Bytes,
     queued: Mark,
-    tracker: Tracker,
+    tracker: ActivityTracker,
 }
 
 impl Buf for Chunk {

@@ -1,10 +1,10 @@
 //! Connections to replicas, each driven by the request that uses it: no request waits for another thread to
 //! be woken, and it is known how far each one got.
 
-use super::request_body::{BodyError, Progress, Sent};
+use super::request_body::{BodyError, Progress, RequestBody};
 use crate::core::Failure;
 use crate::runtime::threads;
-use crate::runtime::wakeups::Wakeups;
+use crate::runtime::wakeups::WakeFilter;
 use bytes::Bytes;
 use http::{Request, Response};
 use hyper::body::{Body as _, Frame, Incoming};
@@ -29,15 +29,15 @@ use tokio_util::either::Either;
 
 /// Servers close what has said nothing for a while, uvicorn after 5 s: whoever leaves first never writes to a
 /// line that is being closed. An agent that shuts down relies on this value, too.
-const IDLE_FOR: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Of a replica, on each thread: more wait for a model than would be answered sooner.
-const MOST_IDLE: usize = 64;
+const MAX_IDLE_CONNECTIONS: usize = 64;
 
 /// A node that does not answer within this is away, and another replica is asked.
-const CONNECT_WITHIN: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A machine that has vanished acknowledges nothing: requests under way to it fail after so long, and not only
 /// when a model would have taken too long.
-const UNACKNOWLEDGED_MS: u32 = 5_000;
+const TCP_USER_TIMEOUT_MS: u32 = 5_000;
 
 type Socket = TokioIo<Either<UnixStream, Box<TlsStream<TcpStream>>>>;
 
@@ -69,7 +69,7 @@ impl std::fmt::Debug for Endpoint {
 impl Endpoint {
     /// Reads `unix:/PATH` and `tls:HOST:PORT/NODE/REPLICA`; `None` for a kind that this gateway does not know, and
     /// for other machines as long as it has no certificate to show there.
-    pub fn read(text: &str, identity: Option<&Arc<Identity>>) -> Option<Self> {
+    pub fn parse(text: &str, identity: Option<&Arc<Identity>>) -> Option<Self> {
         if let Some(path) = text.strip_prefix("unix:") {
             return path.starts_with('/').then(|| Self::Unix(path.into()));
         }
@@ -93,17 +93,17 @@ impl Endpoint {
                 let dialled = async {
                     let stream = TcpStream::connect(address).await?;
                     stream.set_nodelay(true)?;
-                    rustix::net::sockopt::set_tcp_user_timeout(&stream, UNACKNOWLEDGED_MS)?;
+                    rustix::net::sockopt::set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
                     tls.connect(name.clone(), stream).await
                 };
-                Either::Right(Box::new(timeout(CONNECT_WITHIN, dialled).await??))
+                Either::Right(Box::new(timeout(CONNECT_TIMEOUT, dialled).await??))
             }
         };
         Ok(TokioIo::new(socket))
     }
 
     /// What an error of [`Self::dial`] means. A port that closes resets the connections that it has not accepted yet.
-    fn failure(&self, error: &io::Error) -> Failure {
+    fn classify_dial_error(&self, error: &io::Error) -> Failure {
         use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
         match (self, error.kind()) {
             (
@@ -114,29 +114,29 @@ impl Endpoint {
         }
     }
 
-    fn is_of_this_machine(&self) -> bool {
+    fn is_local(&self) -> bool {
         matches!(self, Self::Unix(_))
     }
 }
 
 /// The lines to one replica.
 #[derive(Debug)]
-pub struct Lines {
+pub struct ConnectionPool {
     endpoint: Endpoint,
     /// By thread. The one used last is used next, so that the others grow old.
-    idle: Vec<Mutex<Vec<Line>>>,
+    idle: Vec<Mutex<Vec<PooledConnection>>>,
 }
 
-impl Lines {
+impl ConnectionPool {
     /// None is open yet.
-    pub fn to(endpoint: Endpoint) -> Arc<Self> {
+    pub fn new(endpoint: Endpoint) -> Arc<Self> {
         Arc::new(Self {
             endpoint,
             idle: (0..threads::count()).map(|_| Mutex::default()).collect(),
         })
     }
 
-    fn idle(&self, thread: usize) -> std::sync::MutexGuard<'_, Vec<Line>> {
+    fn idle(&self, thread: usize) -> std::sync::MutexGuard<'_, Vec<PooledConnection>> {
         self.idle[thread]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -148,159 +148,167 @@ impl Lines {
     /// # Errors
     ///
     /// None came, or nothing for so long.
-    pub async fn ask(
+    pub async fn send(
         &self,
-        mut body: Sent,
-        request: impl Fn(Sent) -> Request<Sent>,
-        silence: Duration,
-    ) -> Result<Answered, Unanswered> {
-        let mut used = self.used();
+        mut body: RequestBody,
+        request: impl Fn(RequestBody) -> Request<RequestBody>,
+        read_timeout: Duration,
+    ) -> Result<UpstreamResponse, UpstreamError> {
+        let mut pooled = self.take_idle();
         loop {
-            let is_used = used.is_some();
-            let mut line = match used.take() {
-                Some(line) => line,
+            let is_reused = pooled.is_some();
+            let mut connection = match pooled.take() {
+                Some(connection) => connection,
                 None => match self.open().await {
-                    Ok(line) => line,
+                    Ok(connection) => connection,
                     Err(error) => {
-                        return Err(Unanswered::Failed(
-                            self.endpoint.failure(&error),
+                        return Err(UpstreamError::Failed(
+                            self.endpoint.classify_dial_error(&error),
                             Some(body),
                         ));
                     }
                 },
             };
-            let again = body.again();
+            let retry_body = body.try_clone();
             let progress = body.progress();
-            let failure = match line.ask(request(body), progress.as_deref(), silence).await {
+            let failure = match connection
+                .send(request(body), progress.as_deref(), read_timeout)
+                .await
+            {
                 Ok(response) => {
-                    return Ok(Answered {
-                        line,
+                    return Ok(UpstreamResponse {
+                        connection,
                         response,
-                        again,
+                        retry_body,
                     });
                 }
-                Err(Broken::Unsent(body)) => Unanswered::Failed(Failure::NotTaken, Some(body)),
-                Err(Broken::Failed(failure)) => Unanswered::Failed(failure, again),
-                Err(Broken::Caller(error)) => Unanswered::Caller(error),
+                Err(SendError::Unsent(body)) => {
+                    UpstreamError::Failed(Failure::NotTaken, Some(body))
+                }
+                Err(SendError::Failed(failure)) => UpstreamError::Failed(failure, retry_body),
+                Err(SendError::Caller(error)) => UpstreamError::Caller(error),
             };
             match failure {
-                Unanswered::Failed(Failure::NotTaken, Some(again)) if is_used => body = again,
+                UpstreamError::Failed(Failure::NotTaken, Some(retry_body)) if is_reused => {
+                    body = retry_body
+                }
                 failure => return Err(failure),
             }
         }
     }
 
-    fn used(&self) -> Option<Line> {
-        let line = self.idle(threads::current()).pop()?;
-        (line.idle_since.elapsed() < IDLE_FOR).then_some(line)
+    fn take_idle(&self) -> Option<PooledConnection> {
+        let connection = self.idle(threads::current()).pop()?;
+        (connection.idle_since.elapsed() < IDLE_TIMEOUT).then_some(connection)
     }
 
-    async fn open(&self) -> io::Result<Line> {
+    async fn open(&self) -> io::Result<PooledConnection> {
         let socket = self.endpoint.dial().await?;
         // Copying a small body behind its head is cheaper than a vectored write.
         let handshake = http1::Builder::new().writev(false).handshake(socket);
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-        Ok(Line {
-            is_of_this_machine: self.endpoint.is_of_this_machine(),
+        Ok(PooledConnection {
+            is_local: self.endpoint.is_local(),
             sender,
-            connection: Some(Box::new(connection)),
+            driver: Some(Box::new(connection)),
             idle_since: Instant::now(),
-            silence: Box::pin(sleep(IDLE_FOR)),
-            wakeups: Wakeups::new(),
+            timer: Box::pin(sleep(IDLE_TIMEOUT)),
+            wakeups: WakeFilter::new(),
         })
     }
 
     /// The last answer on this line has come whole: it may be used again, if the replica keeps it open.
-    pub fn keep(&self, mut line: Line) {
-        if line.connection.is_none() || !line.sender.is_ready() {
+    pub fn release(&self, mut connection: PooledConnection) {
+        if connection.driver.is_none() || !connection.sender.is_ready() {
             return;
         }
-        line.idle_since = Instant::now();
+        connection.idle_since = Instant::now();
         let mut idle = self.idle(threads::current());
-        if idle.len() < MOST_IDLE {
-            idle.push(line);
+        if idle.len() < MAX_IDLE_CONNECTIONS {
+            idle.push(connection);
         }
     }
 
     /// Closes what has been idle for too long.
     pub fn close_idle(&self) {
-        let mut old = Vec::new();
+        let mut expired = Vec::new();
         for thread in 0..self.idle.len() {
             let mut idle = self.idle(thread);
-            let fresh = idle.partition_point(|line| line.idle_since.elapsed() >= IDLE_FOR);
-            old.extend(idle.drain(..fresh));
+            let fresh =
+                idle.partition_point(|connection| connection.idle_since.elapsed() >= IDLE_TIMEOUT);
+            expired.extend(idle.drain(..fresh));
         }
         // Closed after the locks are released.
-        drop(old);
+        drop(expired);
     }
 }
 
 /// One connection to a replica.
 #[derive(Debug)]
-pub struct Line {
-    is_of_this_machine: bool,
-    sender: SendRequest<Sent>,
+pub struct PooledConnection {
+    is_local: bool,
+    sender: SendRequest<RequestBody>,
     /// Gone when it has closed.
-    connection: Option<Box<Connection<Socket, Sent>>>,
+    driver: Option<Box<Connection<Socket, RequestBody>>>,
     idle_since: Instant,
     /// Kept between requests: to put it off costs next to nothing, to set one up for each does not.
-    silence: Pin<Box<Sleep>>,
-    wakeups: Wakeups,
+    timer: Pin<Box<Sleep>>,
+    wakeups: WakeFilter,
 }
 
 /// A replica has answered.
 #[derive(Debug)]
-pub struct Answered {
+pub struct UpstreamResponse {
     /// To be kept when the answer has come whole.
-    pub line: Line,
+    pub connection: PooledConnection,
     /// Its head, and its body as it comes.
     pub response: Response<Incoming>,
     /// The request's body, if it could be sent again.
-    pub again: Option<Sent>,
+    pub retry_body: Option<RequestBody>,
 }
 
 /// A request that came to nothing.
 #[derive(Debug)]
-pub enum Unanswered {
+pub enum UpstreamError {
     /// The replica's doing; with the request's body, if it could be sent again.
-    Failed(Failure, Option<Sent>),
+    Failed(Failure, Option<RequestBody>),
     /// The caller's doing: too large, or broken off. The replica was sent a part.
     Caller(BodyError),
 }
 
 /// The same, on one line.
-enum Broken {
+enum SendError {
     /// It had closed before any of the request was sent: here it is again.
-    Unsent(Sent),
+    Unsent(RequestBody),
     Failed(Failure),
     Caller(BodyError),
 }
 
-impl Line {
-    async fn ask(
+impl PooledConnection {
+    async fn send(
         &mut self,
-        request: Request<Sent>,
+        request: Request<RequestBody>,
         progress: Option<&Progress>,
-        silence: Duration,
-    ) -> Result<Response<Incoming>, Broken> {
-        self.listen(silence);
-        let mut answer = pin!(self.sender.try_send_request(request));
-        let is_of_this_machine = self.is_of_this_machine;
-        let moved = || progress.map_or(0, Progress::moved_bytes);
-        let mut before = moved();
+        read_timeout: Duration,
+    ) -> Result<Response<Incoming>, SendError> {
+        self.reset_timer(read_timeout);
+        let mut response = pin!(self.sender.try_send_request(request));
+        let is_local = self.is_local;
+        let uploaded = || progress.map_or(0, Progress::streamed_bytes);
+        let mut before = uploaded();
         let mut poll = |context: &mut Context<'_>| {
-            drive(&mut self.connection, context);
-            if let Poll::Ready(answered) = answer.as_mut().poll(context) {
-                return Poll::Ready(answered.map_err(|why| broken(why, is_of_this_machine)));
+            drive(&mut self.driver, context);
+            if let Poll::Ready(result) = response.as_mut().poll(context) {
+                return Poll::Ready(result.map_err(|reason| classify_send_error(reason, is_local)));
             }
-            while self.silence.as_mut().poll(context).is_ready() {
-                let now = moved();
+            while self.timer.as_mut().poll(context).is_ready() {
+                let now = uploaded();
                 if now == before {
-                    return Poll::Ready(Err(Broken::Failed(Failure::Silent)));
+                    return Poll::Ready(Err(SendError::Failed(Failure::Silent)));
                 }
                 // A large body may take longer to come than the model to answer.
                 before = now;
-                self.silence.as_mut().reset(Instant::now() + silence);
+                self.timer.as_mut().reset(Instant::now() + read_timeout);
             }
             Poll::Pending
         };
@@ -308,8 +316,8 @@ impl Line {
     }
 
     /// Something was heard: the replica may be silent for so long from now on.
-    pub fn listen(&mut self, silence: Duration) {
-        self.silence.as_mut().reset(Instant::now() + silence);
+    pub fn reset_timer(&mut self, read_timeout: Duration) {
+        self.timer.as_mut().reset(Instant::now() + read_timeout);
     }
 
     /// The next frame of the answer on this line. Nothing else reads from the replica.
@@ -317,22 +325,22 @@ impl Line {
         &mut self,
         body: &mut Incoming,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, ResponseAborted>>> {
         self.wakeups.poll(context, |context| {
             let mut next = Pin::new(&mut *body).poll_frame(context);
             if next.is_pending() {
-                drive(&mut self.connection, context);
+                drive(&mut self.driver, context);
                 next = Pin::new(&mut *body).poll_frame(context);
             }
-            if next.is_pending() && self.silence.as_mut().poll(context).is_ready() {
-                return Poll::Ready(Some(Err(BrokenOff)));
+            if next.is_pending() && self.timer.as_mut().poll(context).is_ready() {
+                return Poll::Ready(Some(Err(ResponseAborted)));
             }
-            next.map_err(|_| BrokenOff)
+            next.map_err(|_| ResponseAborted)
         })
     }
 }
 
-fn drive(connection: &mut Option<Box<Connection<Socket, Sent>>>, context: &mut Context<'_>) {
+fn drive(connection: &mut Option<Box<Connection<Socket, RequestBody>>>, context: &mut Context<'_>) {
     let closed = connection
         .as_mut()
         .is_some_and(|connection| Pin::new(connection).poll(context).is_ready());
@@ -342,15 +350,18 @@ fn drive(connection: &mut Option<Box<Connection<Socket, Sent>>>, context: &mut C
     }
 }
 
-fn broken(mut failure: TrySendError<Request<Sent>>, is_of_this_machine: bool) -> Broken {
+fn classify_send_error(
+    mut failure: TrySendError<Request<RequestBody>>,
+    is_local: bool,
+) -> SendError {
     if let Some(request) = failure.take_message() {
-        return Broken::Unsent(request.into_body());
+        return SendError::Unsent(request.into_body());
     }
     let error = failure.into_error();
     if let Some(body) = causes(&error).find_map(|cause| cause.downcast_ref::<BodyError>()) {
-        return Broken::Caller(*body);
+        return SendError::Caller(*body);
     }
-    Broken::Failed(match is_of_this_machine && was_left_unread(&error) {
+    SendError::Failed(match is_local && was_left_unread(&error) {
         true => Failure::NotTaken,
         false => Failure::NoAnswer,
     })
@@ -359,4 +370,4 @@ fn broken(mut failure: TrySendError<Request<Sent>>, is_of_this_machine: bool) ->
 /// The replica broke off in the middle of its answer.
 #[derive(Debug, thiserror::Error)]
 #[error("the replica broke off in the middle of its answer")]
-pub struct BrokenOff;
+pub struct ResponseAborted;

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 
 /// Requests up to this size are read whole before a replica is asked. Most predictions are far smaller, and
 /// ten thousand callers at once cost 640 MiB at worst.
-pub const KEPT_BYTES: u64 = 64 * 1024;
+pub const MAX_BUFFERED_BYTES: u64 = 64 * 1024;
 
 /// Why a request's body did not come whole. Never the replica's fault.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
@@ -20,27 +20,27 @@ pub enum BodyError {
     TooLarge(u64),
     /// The caller went away, or sent something else than HTTP.
     #[error("the body broke off")]
-    BrokeOff,
+    Incomplete,
 }
 
 /// What a replica is sent.
 #[derive(Debug)]
-pub enum Sent {
+pub enum RequestBody {
     /// All of it; it can be sent again.
-    Whole(Bytes),
+    Buffered(Bytes),
     /// As it comes.
-    Streamed(Box<Streamed>),
+    Streaming(Box<RequestStream>),
 }
 
 /// A body that goes on as it comes.
 #[derive(Debug)]
-pub struct Streamed {
+pub struct RequestStream {
     /// What was read before it was seen to be large.
-    begun: Option<Bytes>,
+    prefix: Option<Bytes>,
     rest: Incoming,
     /// How much more may come.
-    allowed_bytes: u64,
-    largest_bytes: u64,
+    remaining_bytes: u64,
+    max_bytes: u64,
     progress: Arc<Progress>,
 }
 
@@ -50,48 +50,50 @@ pub struct Progress(AtomicU64);
 
 impl Progress {
     /// Bytes that have come.
-    pub fn moved_bytes(&self) -> u64 {
+    pub fn streamed_bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-impl Sent {
+impl RequestBody {
     /// Reads a small body whole and begins with a larger one.
     ///
     /// # Errors
     ///
     /// It is too large, or breaks off.
-    pub async fn read(mut incoming: Incoming, largest_bytes: u64) -> Result<Self, BodyError> {
-        let told_bytes = incoming.size_hint().lower();
-        if told_bytes > largest_bytes {
-            return Err(BodyError::TooLarge(largest_bytes));
+    pub async fn read(mut incoming: Incoming, max_bytes: u64) -> Result<Self, BodyError> {
+        let declared_bytes = incoming.size_hint().lower();
+        if declared_bytes > max_bytes {
+            return Err(BodyError::TooLarge(max_bytes));
         }
-        let mut begun = Bytes::new();
+        let mut prefix = Bytes::new();
         // Chunks are put together only where there are several.
         let mut joined = BytesMut::new();
-        while told_bytes <= KEPT_BYTES && (begun.len().max(joined.len()) as u64) <= KEPT_BYTES {
+        while declared_bytes <= MAX_BUFFERED_BYTES
+            && (prefix.len().max(joined.len()) as u64) <= MAX_BUFFERED_BYTES
+        {
             let Some(frame) = poll_fn(|context| next_frame(&mut incoming, context)).await else {
-                return Ok(Self::Whole(whole(begun, joined)));
+                return Ok(Self::Buffered(buffered_bytes(prefix, joined)));
             };
             let Ok(chunk) = frame?.into_data() else {
                 continue;
             };
-            if begun.is_empty() {
-                begun = chunk;
+            if prefix.is_empty() {
+                prefix = chunk;
                 continue;
             }
             if joined.is_empty() {
-                joined.extend_from_slice(&begun);
+                joined.extend_from_slice(&prefix);
             }
             joined.extend_from_slice(&chunk);
         }
-        let begun = whole(begun, joined);
-        let allowed_bytes = largest_bytes.checked_sub(begun.len() as u64);
-        Ok(Self::Streamed(Box::new(Streamed {
-            allowed_bytes: allowed_bytes.ok_or(BodyError::TooLarge(largest_bytes))?,
-            begun: Some(begun).filter(|begun| !begun.is_empty()),
+        let prefix = buffered_bytes(prefix, joined);
+        let remaining_bytes = max_bytes.checked_sub(prefix.len() as u64);
+        Ok(Self::Streaming(Box::new(RequestStream {
+            remaining_bytes: remaining_bytes.ok_or(BodyError::TooLarge(max_bytes))?,
+            prefix: Some(prefix).filter(|prefix| !prefix.is_empty()),
             rest: incoming,
-            largest_bytes,
+            max_bytes,
             progress: Arc::default(),
         })))
     }
@@ -99,16 +101,16 @@ impl Sent {
     /// How far it has come, while it is streamed.
     pub fn progress(&self) -> Option<Arc<Progress>> {
         match self {
-            Self::Whole(_) => None,
-            Self::Streamed(streamed) => Some(Arc::clone(&streamed.progress)),
+            Self::Buffered(_) => None,
+            Self::Streaming(stream) => Some(Arc::clone(&stream.progress)),
         }
     }
 
     /// The same again, if it is still at hand.
-    pub fn again(&self) -> Option<Self> {
+    pub fn try_clone(&self) -> Option<Self> {
         match self {
-            Self::Whole(bytes) => Some(Self::Whole(bytes.clone())),
-            Self::Streamed(_) => None,
+            Self::Buffered(bytes) => Some(Self::Buffered(bytes.clone())),
+            Self::Streaming(_) => None,
         }
     }
 }
@@ -125,19 +127,19 @@ fn next_frame(
         return Poll::Ready(None);
     }
     Poll::Ready(match ready!(Pin::new(body).poll_frame(context)) {
-        None if is_incomplete => Some(Err(BodyError::BrokeOff)),
-        frame => frame.map(|frame| frame.map_err(|_| BodyError::BrokeOff)),
+        None if is_incomplete => Some(Err(BodyError::Incomplete)),
+        frame => frame.map(|frame| frame.map_err(|_| BodyError::Incomplete)),
     })
 }
 
-fn whole(begun: Bytes, joined: BytesMut) -> Bytes {
+fn buffered_bytes(prefix: Bytes, joined: BytesMut) -> Bytes {
     match joined.is_empty() {
-        true => begun,
+        true => prefix,
         false => joined.freeze(),
     }
 }
 
-impl Body for Sent {
+impl Body for RequestBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -145,42 +147,41 @@ impl Body for Sent {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let streamed = match self.get_mut() {
-            Self::Whole(bytes) if bytes.is_empty() => return Poll::Ready(None),
-            Self::Whole(bytes) => return Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Self::Streamed(streamed) => streamed,
+        let stream = match self.get_mut() {
+            Self::Buffered(bytes) if bytes.is_empty() => return Poll::Ready(None),
+            Self::Buffered(bytes) => {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes)))));
+            }
+            Self::Streaming(stream) => stream,
         };
-        if let Some(begun) = streamed.begun.take() {
-            return Poll::Ready(Some(Ok(Frame::data(begun))));
+        if let Some(prefix) = stream.prefix.take() {
+            return Poll::Ready(Some(Ok(Frame::data(prefix))));
         }
-        let frame = ready!(next_frame(&mut streamed.rest, context)).transpose()?;
+        let frame = ready!(next_frame(&mut stream.rest, context)).transpose()?;
         let bytes = frame
             .as_ref()
             .and_then(Frame::data_ref)
             .map_or(0, Bytes::len);
-        let left = streamed.allowed_bytes.checked_sub(bytes as u64);
-        streamed.allowed_bytes = left.ok_or(BodyError::TooLarge(streamed.largest_bytes))?;
-        streamed
-            .progress
-            .0
-            .fetch_add(bytes as u64, Ordering::Relaxed);
+        let left = stream.remaining_bytes.checked_sub(bytes as u64);
+        stream.remaining_bytes = left.ok_or(BodyError::TooLarge(stream.max_bytes))?;
+        stream.progress.0.fetch_add(bytes as u64, Ordering::Relaxed);
         Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Self::Whole(bytes) => bytes.is_empty(),
-            Self::Streamed(streamed) => streamed.begun.is_none() && streamed.rest.is_end_stream(),
+            Self::Buffered(bytes) => bytes.is_empty(),
+            Self::Streaming(stream) => stream.prefix.is_none() && stream.rest.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Self::Streamed(streamed) => {
-                let begun = streamed.begun.as_ref().map_or(0, Bytes::len) as u64;
-                match streamed.rest.size_hint().exact() {
-                    Some(rest) => SizeHint::with_exact(begun + rest),
+            Self::Buffered(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Self::Streaming(stream) => {
+                let prefix = stream.prefix.as_ref().map_or(0, Bytes::len) as u64;
+                match stream.rest.size_hint().exact() {
+                    Some(rest) => SizeHint::with_exact(prefix + rest),
                     None => SizeHint::default(),
                 }
             }

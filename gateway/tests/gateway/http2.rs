@@ -1,6 +1,6 @@
 //! Callers by HTTP/2 have many requests on one connection, under the same rules as those by HTTP/1.1.
 
-use crate::support::{ANA, Coordinator, Heard, Replica, Running, config};
+use crate::support::{ANA, MockCoordinator, MockReplica, TestGateway, TestResponse, config};
 use axum::http::request::Builder;
 use axum::http::{Method, Request, StatusCode, header};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use gateway::{Certificate, GatewayConfig};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Reason, SendStream};
 use platform_proto::http::TrafficReport;
-use platform_transport::{Authority, SERVER_NAME, plain_config};
+use platform_transport::{CertificateAuthority, SERVER_NAME, anonymous_client_config};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
@@ -24,24 +24,24 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const GOAWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0";
 
 /// A gateway with a certificate in front of one replica.
-struct Served {
-    running: Running,
-    coordinator: Coordinator,
-    replica: Replica,
-    authority: Authority,
+struct Fixture {
+    running: TestGateway,
+    coordinator: MockCoordinator,
+    replica: MockReplica,
+    ca: CertificateAuthority,
     _folder: TempDir,
 }
 
-impl Served {
+impl Fixture {
     async fn start(adjust: impl FnOnce(&mut GatewayConfig)) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let coordinator = Coordinator::start().await;
-        let replica = Replica::start(folder.path(), "a");
+        let coordinator = MockCoordinator::start().await;
+        let replica = MockReplica::start(folder.path(), "a");
         coordinator.serve(&[(1, 100, &[&replica])]);
-        let authority = Authority::new(SystemTime::now()).unwrap();
-        let request = platform_transport::Request::new().unwrap();
+        let ca = CertificateAuthority::new(SystemTime::now()).unwrap();
+        let request = platform_transport::SigningRequest::new().unwrap();
         let subject = "platform://coordinator/1/c1".parse().unwrap();
-        let chain = authority.certify(&request.request_pem, &subject, &[], SystemTime::now());
+        let chain = ca.issue(&request.request_pem, &subject, &[], SystemTime::now());
         let mut config = config(&coordinator);
         config.certificate = Some(Certificate {
             chain: chain.unwrap(),
@@ -49,25 +49,25 @@ impl Served {
         });
         adjust(&mut config);
         Self {
-            running: Running::start(config).await,
+            running: TestGateway::start(config).await,
             coordinator,
             replica,
-            authority,
+            ca,
             _folder: folder,
         }
     }
 
     /// Offers these protocols, and checks that the first is chosen.
     async fn dial(&self, protocols: &[&str]) -> TlsStream<TcpStream> {
-        let mut trust = plain_config(Some(self.authority.certificate_pem())).unwrap();
-        trust.alpn_protocols = protocols
+        let mut tls = anonymous_client_config(Some(self.ca.certificate_pem())).unwrap();
+        tls.alpn_protocols = protocols
             .iter()
             .map(|name| name.as_bytes().into())
             .collect();
         let stream = TcpStream::connect(self.running.address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let name = SERVER_NAME.try_into().unwrap();
-        let stream = TlsConnector::from(Arc::new(trust)).connect(name, stream);
+        let stream = TlsConnector::from(Arc::new(tls)).connect(name, stream);
         let stream = stream.await.unwrap();
         let expected = protocols.first().map(|name| name.as_bytes());
         assert_eq!(stream.get_ref().1.alpn_protocol(), expected);
@@ -87,7 +87,7 @@ impl Served {
     }
 
     /// Waits until the gateway reports so many ended requests and none in flight. Returns how many it has reported.
-    async fn until_ended(&self, count: u64) -> u64 {
+    async fn wait_for_completed(&self, count: u64) -> u64 {
         let has_ended = |reports: &[TrafficReport]| {
             let versions = || reports.iter().flat_map(|report| &report.versions);
             versions().map(|version| version.requests).sum::<u64>() >= count
@@ -95,7 +95,10 @@ impl Served {
                     .next_back()
                     .is_some_and(|last| last.in_flight == 0)
         };
-        self.coordinator.until("of their end", has_ended).await[&1].requests
+        self.coordinator
+            .wait_for_reports("of their end", has_ended)
+            .await[&1]
+            .requests
     }
 }
 
@@ -111,25 +114,25 @@ impl Client {
     }
 
     fn send(&mut self, head: Builder, body: impl Into<Bytes>) -> ResponseFuture {
-        let (answer, mut stream) = self.begin(head).unwrap();
+        let (pending, mut stream) = self.begin(head).unwrap();
         stream.send_data(body.into(), true).unwrap();
-        answer
+        pending
     }
 
-    async fn ask(&mut self, head: Builder, body: impl Into<Bytes>) -> Heard {
+    async fn fetch(&mut self, head: Builder, body: impl Into<Bytes>) -> TestResponse {
         read(self.send(head, body)).await.unwrap()
     }
 }
 
-async fn read(answer: ResponseFuture) -> Result<Heard, h2::Error> {
-    let (head, mut stream) = answer.await?.into_parts();
+async fn read(pending: ResponseFuture) -> Result<TestResponse, h2::Error> {
+    let (head, mut stream) = pending.await?.into_parts();
     let mut body = Vec::new();
     while let Some(chunk) = stream.data().await {
         let chunk = chunk?;
         stream.flow_control().release_capacity(chunk.len())?;
         body.extend(chunk);
     }
-    Ok(Heard {
+    Ok(TestResponse {
         status: head.status,
         headers: head.headers,
         body: body.into(),
@@ -145,46 +148,46 @@ fn post(path: &str) -> Builder {
 }
 
 #[tokio::test]
-async fn requests_of_one_connection_are_at_the_replica_together_and_each_gets_its_own_answer() {
-    let served = Served::start(|_| ()).await;
-    served.replica.manners.is_open.send_replace(false);
-    let mut client = served.connect().await;
-    let answers: Vec<_> = (0..20)
+async fn multiplexed_requests_run_concurrently_with_matching_responses() {
+    let fixture = Fixture::start(|_| ()).await;
+    fixture.replica.state.is_open.send_replace(false);
+    let mut client = fixture.connect().await;
+    let responses: Vec<_> = (0..20)
         .map(|number| client.send(post("/churn"), number.to_string()))
         .collect();
-    served.replica.until_begun(20).await;
-    served.replica.manners.is_open.send_replace(true);
-    for (number, answer) in answers.into_iter().enumerate() {
-        let heard = read(answer).await.unwrap();
-        assert_eq!(heard.json()["given"], number.to_string());
+    fixture.replica.wait_for_requests(20).await;
+    fixture.replica.state.is_open.send_replace(true);
+    for (number, pending) in responses.into_iter().enumerate() {
+        let response = read(pending).await.unwrap();
+        assert_eq!(response.json()["given"], number.to_string());
     }
 }
 
 #[tokio::test]
-async fn callers_that_do_not_ask_for_http2_get_http1() {
-    let served = Served::start(|_| ()).await;
+async fn falls_back_to_http1_without_h2_alpn() {
+    let fixture = Fixture::start(|_| ()).await;
     for protocols in [&["http/1.1"][..], &[]] {
-        let mut stream = served.dial(protocols).await;
+        let mut stream = fixture.dial(protocols).await;
         let request = format!(
             "GET /churn HTTP/1.1\r\nhost: a\r\nauthorization: {ANA}\r\nconnection: close\r\n\r\n"
         );
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut heard = String::new();
-        stream.read_to_string(&mut heard).await.unwrap();
-        assert!(heard.starts_with("HTTP/1.1 200 "), "{heard}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     }
 }
 
 #[tokio::test]
-async fn the_replica_gets_the_headers_of_http1_and_never_the_token() {
-    let served = Served::start(|_| ()).await;
+async fn translates_headers_to_http1_and_strips_token() {
+    let fixture = Fixture::start(|_| ()).await;
     let request = post("/churn/v1/count?a=1")
         .header(header::COOKIE, "a=1")
         .header(header::COOKIE, "b=2")
         .header(header::TE, "trailers");
-    let heard = served.connect().await.ask(request, "123").await;
-    assert_eq!(heard.body, "3");
-    let (path, headers) = served.replica.manners.seen.lock().unwrap().remove(0);
+    let response = fixture.connect().await.fetch(request, "123").await;
+    assert_eq!(response.body, "3");
+    let (path, headers) = fixture.replica.state.requests.lock().unwrap().remove(0);
     assert_eq!(path, "/count?a=1");
     let mut headers: Vec<_> = headers
         .iter()
@@ -200,34 +203,34 @@ async fn the_replica_gets_the_headers_of_http1_and_never_the_token() {
         ("x-forwarded-proto", "https"),
         (
             "x-request-id",
-            heard.headers["x-request-id"].to_str().unwrap(),
+            response.headers["x-request-id"].to_str().unwrap(),
         ),
     ];
     assert_eq!(headers, expected);
 }
 
 #[tokio::test]
-async fn every_request_needs_a_token_also_on_a_connection_that_has_shown_one() {
-    let served = Served::start(|_| ()).await;
-    let mut client = served.connect().await;
-    client.ask(post("/churn"), "1").await.replica();
-    let heard = client.ask(anonymous("/churn"), "1").await;
-    assert_eq!(heard.json()["code"], "unauthenticated");
-    let heard = client
-        .ask(anonymous("/churn").method(Method::HEAD), "")
+async fn authenticates_every_request_on_a_connection() {
+    let fixture = Fixture::start(|_| ()).await;
+    let mut client = fixture.connect().await;
+    client.fetch(post("/churn"), "1").await.replica();
+    let response = client.fetch(anonymous("/churn"), "1").await;
+    assert_eq!(response.json()["code"], "unauthenticated");
+    let response = client
+        .fetch(anonymous("/churn").method(Method::HEAD), "")
         .await;
     assert_eq!(
-        (heard.status, heard.body.len()),
+        (response.status, response.body.len()),
         (StatusCode::UNAUTHORIZED, 0)
     );
-    assert_eq!(served.replica.manners.seen.lock().unwrap().len(), 1);
+    assert_eq!(fixture.replica.state.requests.lock().unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn heads_and_bodies_pass_up_to_their_limits_and_a_refusal_leaves_the_connection_open() {
-    const LARGEST_BYTES: usize = 2 << 20;
-    let served = Served::start(|config| config.largest_body_bytes = LARGEST_BYTES as u64).await;
-    let mut client = served.connect().await;
+async fn enforces_size_limits_without_closing_connection() {
+    const MAX_BYTES: usize = 2 << 20;
+    let fixture = Fixture::start(|config| config.max_body_bytes = MAX_BYTES as u64).await;
+    let mut client = fixture.connect().await;
     let long = |bytes| post("/churn/count").header("x-much", "x".repeat(bytes));
     let many = |count| (0..count).fold(post("/churn/count"), |head, _| head.header("x-one", "1"));
     let declared = |bytes| post("/churn/count").header(header::CONTENT_LENGTH, bytes);
@@ -236,159 +239,159 @@ async fn heads_and_bodies_pass_up_to_their_limits_and_a_refusal_leaves_the_conne
         (long(20_000), 0, 200),
         (many(100), 0, 431),
         (many(50), 0, 200),
-        (declared(LARGEST_BYTES + 1), LARGEST_BYTES + 1, 413),
-        (declared(LARGEST_BYTES), LARGEST_BYTES, 200),
-        (post("/churn/count"), LARGEST_BYTES + 1, 413),
-        (post("/churn/count"), LARGEST_BYTES, 200),
+        (declared(MAX_BYTES + 1), MAX_BYTES + 1, 413),
+        (declared(MAX_BYTES), MAX_BYTES, 200),
+        (post("/churn/count"), MAX_BYTES + 1, 413),
+        (post("/churn/count"), MAX_BYTES, 200),
     ] {
-        let heard = client.ask(head, vec![7; bytes]).await;
-        assert_eq!(heard.status, status, "{bytes} bytes: {heard:?}");
+        let response = client.fetch(head, vec![7; bytes]).await;
+        assert_eq!(response.status, status, "{bytes} bytes: {response:?}");
         if status == 200 {
-            assert_eq!(heard.body, bytes.to_string());
+            assert_eq!(response.body, bytes.to_string());
         }
     }
     assert_eq!(client.sender.current_max_send_streams(), 100);
 }
 
 #[tokio::test]
-async fn requests_beyond_what_the_gateway_can_take_are_refused_until_others_end() {
-    let served = Served::start(|config| config.most_requests = 2).await;
-    let mut client = served.connect().await;
+async fn rejects_requests_over_concurrency_limit() {
+    let fixture = Fixture::start(|config| config.max_requests = 2).await;
+    let mut client = fixture.connect().await;
     // One is in the middle of its answer, and one waits for it.
     let (echo, mut upload) = client.begin(post("/churn/echo")).unwrap();
     upload.send_data(vec![7; 100_000].into(), false).unwrap();
     let _echo = echo.await.unwrap();
-    served.replica.manners.is_open.send_replace(false);
+    fixture.replica.state.is_open.send_replace(false);
     let waiting = client.send(post("/churn"), "1");
-    served.replica.until_begun(1).await;
-    let heard = client.ask(post("/churn"), "1").await;
-    assert_eq!(heard.status, StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(heard.headers[header::RETRY_AFTER], "1");
-    assert_eq!(heard.json()["allowed"], "2 requests at once");
-    served.replica.manners.is_open.send_replace(true);
+    fixture.replica.wait_for_requests(1).await;
+    let response = client.fetch(post("/churn"), "1").await;
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(response.headers[header::RETRY_AFTER], "1");
+    assert_eq!(response.json()["allowed"], "2 requests at once");
+    fixture.replica.state.is_open.send_replace(true);
     read(waiting).await.unwrap().replica();
-    client.ask(post("/churn"), "1").await.replica();
+    client.fetch(post("/churn"), "1").await.replica();
 }
 
 #[tokio::test]
-async fn a_cancelled_request_ends_at_the_replica_and_a_truncated_one_never_gets_there() {
-    let served = Served::start(|_| ()).await;
-    let mut client = served.connect().await;
-    served.replica.manners.is_open.send_replace(false);
-    let (_answer, mut cancelled) = client.begin(post("/churn")).unwrap();
+async fn propagates_cancellation_and_drops_truncated_request() {
+    let fixture = Fixture::start(|_| ()).await;
+    let mut client = fixture.connect().await;
+    fixture.replica.state.is_open.send_replace(false);
+    let (_pending, mut cancelled) = client.begin(post("/churn")).unwrap();
     cancelled.send_data("1".into(), true).unwrap();
-    served.replica.until_begun(1).await;
+    fixture.replica.wait_for_requests(1).await;
     let declared = post("/churn").header(header::CONTENT_LENGTH, 100);
-    let (_answer, mut truncated) = client.begin(declared).unwrap();
+    let (_pending, mut truncated) = client.begin(declared).unwrap();
     // By this answer the gateway has read the head before it.
-    assert_eq!(client.ask(post("/churn/count"), "1").await.body, "1");
+    assert_eq!(client.fetch(post("/churn/count"), "1").await.body, "1");
     truncated.send_reset(Reason::NO_ERROR);
     cancelled.send_reset(Reason::CANCEL);
-    assert_eq!(client.ask(post("/churn/count"), "1").await.body, "1");
-    assert_eq!(served.until_ended(3).await, 3);
+    assert_eq!(client.fetch(post("/churn/count"), "1").await.body, "1");
+    assert_eq!(fixture.wait_for_completed(3).await, 3);
 }
 
 #[tokio::test]
-async fn a_quiet_connection_is_closed_and_one_that_waits_for_a_replica_is_not() {
-    let served = Served::start(|config| config.quiet_for = Duration::from_secs(1)).await;
-    served.replica.manners.is_open.send_replace(false);
-    let mut client = served.connect().await;
+async fn idle_timeout_spares_connections_waiting_for_replica() {
+    let fixture = Fixture::start(|config| config.idle_timeout = Duration::from_secs(1)).await;
+    fixture.replica.state.is_open.send_replace(false);
+    let mut client = fixture.connect().await;
     let waiting = client.send(post("/churn"), "1");
-    served.replica.until_begun(1).await;
+    fixture.replica.wait_for_requests(1).await;
     // The end of another request must not hide the one that waits.
-    assert_eq!(client.ask(post("/churn/count"), "1").await.body, "1");
+    assert_eq!(client.fetch(post("/churn/count"), "1").await.body, "1");
     // Two periods pass while these two are closed, one after the other.
-    let mut quiet = served.dial(&["http/1.1"]).await;
-    assert_eq!(quiet.read(&mut [0]).await.unwrap(), 0);
-    let (mut quiet, mut heard) = (served.dial(&["h2"]).await, Vec::new());
-    quiet.write_all(PREFACE).await.unwrap();
+    let mut idle = fixture.dial(&["http/1.1"]).await;
+    assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
+    let (mut idle, mut response) = (fixture.dial(&["h2"]).await, Vec::new());
+    idle.write_all(PREFACE).await.unwrap();
     // It ends without the close_notify of TLS, which rustls reports as an error.
-    let _ = quiet.read_to_end(&mut heard).await;
+    let _ = idle.read_to_end(&mut response).await;
     assert!(
-        heard.windows(GOAWAY.len()).any(|head| head == GOAWAY),
-        "{heard:?}"
+        response.windows(GOAWAY.len()).any(|head| head == GOAWAY),
+        "{response:?}"
     );
-    served.replica.manners.is_open.send_replace(true);
+    fixture.replica.state.is_open.send_replace(true);
     assert_eq!(read(waiting).await.unwrap().replica(), "a");
     let _ = client.connection.await.unwrap();
 }
 
 #[tokio::test]
-async fn an_answer_that_is_not_read_frees_its_replica_however_busy_the_connection_is() {
-    let served = Served::start(|config| config.quiet_for = Duration::from_secs(1)).await;
-    let mut client = served.connect().await;
+async fn unread_response_releases_replica_even_on_busy_connection() {
+    let fixture = Fixture::start(|config| config.idle_timeout = Duration::from_secs(1)).await;
+    let mut client = fixture.connect().await;
     let unread = client.send(post("/churn/echo"), vec![7; 8 << 20]);
     let _unread = unread.await.unwrap();
     let health = || anonymous("/healthz").method(Method::GET);
-    while let Ok((answer, _stream)) = client.begin(health()) {
-        let _ = read(answer).await;
+    while let Ok((pending, _stream)) = client.begin(health()) {
+        let _ = read(pending).await;
     }
-    assert_eq!(served.until_ended(1).await, 1);
+    assert_eq!(fixture.wait_for_completed(1).await, 1);
 }
 
 #[tokio::test]
-async fn a_gateway_that_leaves_takes_no_new_requests_and_answers_those_it_has() {
-    let served = Served::start(|config| config.linger = Duration::from_secs(3_600)).await;
-    served.replica.manners.is_open.send_replace(false);
-    let mut client = served.connect().await;
+async fn draining_sends_goaway_and_completes_in_flight_requests() {
+    let fixture = Fixture::start(|config| config.linger = Duration::from_secs(3_600)).await;
+    fixture.replica.state.is_open.send_replace(false);
+    let mut client = fixture.connect().await;
     let last = client.send(post("/churn"), "1");
-    served.replica.until_begun(1).await;
-    served.running.stops.cancel();
-    let refused = loop {
+    fixture.replica.wait_for_requests(1).await;
+    fixture.running.shutdown.cancel();
+    let error = loop {
         match client.begin(anonymous("/healthz").method(Method::GET)) {
-            Ok((answer, _stream)) => drop(read(answer).await),
-            Err(refused) => break refused,
+            Ok((pending, _stream)) => drop(read(pending).await),
+            Err(error) => break error,
         }
     };
-    assert!(refused.is_go_away() && refused.reason() == Some(Reason::NO_ERROR));
-    served.replica.manners.is_open.send_replace(true);
+    assert!(error.is_go_away() && error.reason() == Some(Reason::NO_ERROR));
+    fixture.replica.state.is_open.send_replace(true);
     assert_eq!(read(last).await.unwrap().replica(), "a");
     // While it lingers, a new connection still learns that it leaves.
     let health = anonymous("/healthz").method(Method::GET);
-    let heard = served.connect().await.ask(health, "").await;
-    assert_eq!(heard.status, StatusCode::SERVICE_UNAVAILABLE);
+    let response = fixture.connect().await.fetch(health, "").await;
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
 }
 
 #[tokio::test]
-async fn a_gateway_that_ends_waits_for_requests_and_not_for_an_idle_caller_that_does_not_read() {
-    let mut served = Served::start(|config| {
-        config.stop_within = Duration::from_secs(3_600);
-        config.quiet_for = Duration::from_secs(3_600);
+async fn shutdown_waits_for_requests_but_not_idle_clients() {
+    let mut fixture = Fixture::start(|config| {
+        config.drain_timeout = Duration::from_secs(3_600);
+        config.idle_timeout = Duration::from_secs(3_600);
     })
     .await;
     // As a blocking client between two requests: nobody drives its connection.
-    let (mut sender, mut idle) = h2::client::handshake(served.dial(&["h2"]).await)
+    let (mut sender, mut idle) = h2::client::handshake(fixture.dial(&["h2"]).await)
         .await
         .unwrap();
     let request = post("/churn").body(()).unwrap();
-    let (answer, _) = sender.send_request(request, true).unwrap();
+    let (pending, _) = sender.send_request(request, true).unwrap();
     tokio::select! {
-        heard = read(answer) => assert_eq!(heard.unwrap().replica(), "a"),
+        response = read(pending) => assert_eq!(response.unwrap().replica(), "a"),
         ended = &mut idle => panic!("{ended:?}"),
     }
-    served.replica.manners.is_open.send_replace(false);
-    let mut client = served.connect().await;
+    fixture.replica.state.is_open.send_replace(false);
+    let mut client = fixture.connect().await;
     let last = client.send(post("/churn"), "1");
-    served.replica.until_begun(2).await;
-    served.running.stops.cancel();
-    let ended = tokio::spawn(served.running.gateway.take().unwrap().wait());
-    while TcpStream::connect(served.running.address).await.is_ok() {}
+    fixture.replica.wait_for_requests(2).await;
+    fixture.running.shutdown.cancel();
+    let ended = tokio::spawn(fixture.running.gateway.take().unwrap().wait());
+    while TcpStream::connect(fixture.running.address).await.is_ok() {}
     assert!(!ended.is_finished());
-    served.replica.manners.is_open.send_replace(true);
+    fixture.replica.state.is_open.send_replace(true);
     assert_eq!(read(last).await.unwrap().replica(), "a");
     ended.await.unwrap();
-    assert_eq!(served.until_ended(2).await, 2);
+    assert_eq!(fixture.wait_for_completed(2).await, 2);
 }
 
 #[tokio::test]
-async fn requests_that_do_not_end_are_cut_off_and_reported() {
-    let mut served = Served::start(|config| config.stop_within = Duration::ZERO).await;
-    served.replica.manners.is_open.send_replace(false);
-    let mut client = served.connect().await;
+async fn drain_timeout_aborts_and_reports_stuck_requests() {
+    let mut fixture = Fixture::start(|config| config.drain_timeout = Duration::ZERO).await;
+    fixture.replica.state.is_open.send_replace(false);
+    let mut client = fixture.connect().await;
     let last = client.send(post("/churn"), "1");
-    served.replica.until_begun(1).await;
-    served.running.stops.cancel();
-    served.running.gateway.take().unwrap().wait().await;
+    fixture.replica.wait_for_requests(1).await;
+    fixture.running.shutdown.cancel();
+    fixture.running.gateway.take().unwrap().wait().await;
     assert!(read(last).await.is_err());
-    assert_eq!(served.until_ended(1).await, 1);
+    assert_eq!(fixture.wait_for_completed(1).await, 1);
 }

@@ -1,6 +1,6 @@
 //! Replicas come, go, fail and refuse under load, and callers are answered.
 
-use crate::support::{Caller, Coordinator, Replica, Running, config, post_to};
+use crate::support::{MockCoordinator, MockReplica, TestClient, TestGateway, config, post_to};
 use axum::http::StatusCode;
 use platform_proto::http::{ReplicaEnd, ReplicaRoute, TrafficReport, VersionRoute};
 use std::collections::BTreeMap;
@@ -14,32 +14,32 @@ use tokio::task::JoinSet;
 
 /// Callers that ask without a pause until told to stop.
 struct Load {
-    goes_on: watch::Sender<bool>,
-    answered: watch::Sender<u64>,
+    is_running: watch::Sender<bool>,
+    completed: watch::Sender<u64>,
     callers: JoinSet<Vec<String>>,
 }
 
 impl Load {
-    fn on(caller: &Caller, callers: usize) -> Self {
+    fn start(caller: &TestClient, callers: usize) -> Self {
         let mut load = Self {
-            goes_on: watch::Sender::new(true),
-            answered: watch::Sender::new(0),
+            is_running: watch::Sender::new(true),
+            completed: watch::Sender::new(0),
             callers: JoinSet::new(),
         };
         for _ in 0..callers {
-            let (caller, goes_on, answered) = (
+            let (caller, is_running, completed) = (
                 caller.clone(),
-                load.goes_on.subscribe(),
-                load.answered.clone(),
+                load.is_running.subscribe(),
+                load.completed.clone(),
             );
             load.callers.spawn(async move {
                 let mut failures = Vec::new();
-                while *goes_on.borrow() {
-                    match caller.ask(post_to("/churn", "1")).await {
-                        Ok(heard) if heard.status == StatusCode::OK => {}
+                while *is_running.borrow() {
+                    match caller.fetch(post_to("/churn", "1")).await {
+                        Ok(response) if response.status == StatusCode::OK => {}
                         other => failures.push(format!("{other:?}")),
                     }
-                    answered.send_modify(|answered| *answered += 1);
+                    completed.send_modify(|completed| *completed += 1);
                 }
                 failures
             });
@@ -47,111 +47,113 @@ impl Load {
         load
     }
 
-    async fn goes_on_for(&self, answers: u64) {
-        let mut answered = self.answered.subscribe();
-        let enough = *answered.borrow_and_update() + answers;
-        answered
-            .wait_for(|answered| *answered >= enough)
+    async fn wait_for_responses(&self, count: u64) {
+        let mut completed = self.completed.subscribe();
+        let enough = *completed.borrow_and_update() + count;
+        completed
+            .wait_for(|completed| *completed >= enough)
             .await
             .unwrap();
     }
 
     async fn failures(self) -> Vec<String> {
-        self.goes_on.send_replace(false);
+        self.is_running.send_replace(false);
         self.callers.join_all().await.concat()
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn versions_roll_under_load_and_nobody_notices() {
+async fn rolling_update_under_load_fails_no_requests() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
+    let coordinator = MockCoordinator::start().await;
     let mut old = [
-        Replica::start(folder.path(), "1-a"),
-        Replica::start(folder.path(), "1-b"),
+        MockReplica::start(folder.path(), "1-a"),
+        MockReplica::start(folder.path(), "1-b"),
     ];
     coordinator.serve(&[(1, 100, &[&old[0], &old[1]])]);
-    let running = Running::start(config(&coordinator)).await;
-    let load = Load::on(&running.caller, 8);
+    let running = TestGateway::start(config(&coordinator)).await;
+    let load = Load::start(&running.caller, 8);
     for version in 2..8 {
-        load.goes_on_for(200).await;
+        load.wait_for_responses(200).await;
         let new =
-            ["a", "b"].map(|name| Replica::start(folder.path(), &format!("{version}-{name}")));
+            ["a", "b"].map(|name| MockReplica::start(folder.path(), &format!("{version}-{name}")));
         let both = [&new[0], &new[1]];
         coordinator.serve(&[(version - 1, 90, &[&old[0], &old[1]]), (version, 10, &both)]);
-        load.goes_on_for(200).await;
-        assert!(new.iter().any(|replica| replica.begun() > 0));
+        load.wait_for_responses(200).await;
+        assert!(new.iter().any(|replica| replica.started() > 0));
         let index = coordinator.serve(&[(version, 100, &both)]);
-        coordinator.until_settled(index).await;
+        coordinator.wait_until_drained(index).await;
         // Only now may the coordinator stop them.
-        let begun: u64 = old.iter().map(Replica::begun).sum();
-        load.goes_on_for(200).await;
+        let started: u64 = old.iter().map(MockReplica::started).sum();
+        load.wait_for_responses(200).await;
         assert_eq!(
-            old.iter().map(Replica::begun).sum::<u64>(),
-            begun,
+            old.iter().map(MockReplica::started).sum::<u64>(),
+            started,
             "nothing came late"
         );
         old = new;
     }
-    let answered = *load.answered.borrow();
+    let completed = *load.completed.borrow();
     assert_eq!(load.failures().await, [] as [String; 0]);
-    let told = |reports: &[TrafficReport]| {
+    let is_reported = |reports: &[TrafficReport]| {
         let versions = reports.iter().flat_map(|report| &report.versions);
-        versions.map(|version| version.requests).sum::<u64>() >= answered
+        versions.map(|version| version.requests).sum::<u64>() >= completed
     };
-    let sums = coordinator.until("of every request", told).await;
+    let sums = coordinator
+        .wait_for_reports("of every request", is_reported)
+        .await;
     assert_eq!(sums.values().map(|version| version.errors).sum::<u64>(), 0);
-    old.iter_mut().for_each(Replica::kill);
+    old.iter_mut().for_each(MockReplica::kill);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_replica_takes_with_it_only_what_it_had_begun() {
+async fn killed_replica_fails_only_its_in_flight_requests() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let mut dies = Replica::start(folder.path(), "dies");
+    let coordinator = MockCoordinator::start().await;
+    let mut victim = MockReplica::start(folder.path(), "dies");
     let others = [
-        Replica::start(folder.path(), "a"),
-        Replica::start(folder.path(), "b"),
+        MockReplica::start(folder.path(), "a"),
+        MockReplica::start(folder.path(), "b"),
     ];
-    coordinator.serve(&[(1, 100, &[&dies])]);
-    let running = Running::start(config(&coordinator)).await;
-    dies.manners.is_open.send_replace(false);
-    let mut begun = JoinSet::new();
+    coordinator.serve(&[(1, 100, &[&victim])]);
+    let running = TestGateway::start(config(&coordinator)).await;
+    victim.state.is_open.send_replace(false);
+    let mut started = JoinSet::new();
     for _ in 0..3 {
         let caller = running.caller.clone();
-        begun.spawn(async move { caller.post("/churn", "1").await });
+        started.spawn(async move { caller.post("/churn", "1").await });
     }
-    dies.until_begun(3).await;
-    let index = coordinator.serve(&[(1, 100, &[&dies, &others[0], &others[1]])]);
+    victim.wait_for_requests(3).await;
+    let index = coordinator.serve(&[(1, 100, &[&victim, &others[0], &others[1]])]);
     // By the table before, all of the load would go to the one that dies.
-    coordinator.until_held(index).await;
-    let load = Load::on(&running.caller, 4);
-    load.goes_on_for(100).await;
-    dies.kill();
-    for heard in begun.join_all().await {
+    coordinator.wait_until_applied(index).await;
+    let load = Load::start(&running.caller, 4);
+    load.wait_for_responses(100).await;
+    victim.kill();
+    for response in started.join_all().await {
         assert_eq!(
-            heard.status,
+            response.status,
             StatusCode::BAD_GATEWAY,
             "it may have been worked on"
         );
         assert!(
-            heard.json()["hint"]
+            response.json()["hint"]
                 .as_str()
                 .unwrap()
                 .contains("send it again only if")
         );
     }
-    load.goes_on_for(400).await;
+    load.wait_for_responses(400).await;
     assert_eq!(load.failures().await, [] as [String; 0]);
-    let sums = coordinator.until_settled(index).await;
+    let sums = coordinator.wait_until_drained(index).await;
     assert_eq!(sums[&1].errors, 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_replica_had_begun_is_begun_elsewhere_unless_its_own_program_ended_it() {
+async fn retries_in_flight_request_unless_replica_crashed_or_is_stateful() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let running = Running::start(config(&coordinator)).await;
+    let coordinator = MockCoordinator::start().await;
+    let running = TestGateway::start(config(&coordinator)).await;
     let crash = Some("killed by signal 11".to_owned());
     for (name, crash, stateful, status) in [
         ("killed", None, false, 200),
@@ -159,12 +161,12 @@ async fn what_a_replica_had_begun_is_begun_elsewhere_unless_its_own_program_ende
         ("stateful", None, true, 502),
     ] {
         let mut replicas = ["a", "b"].map(|one| {
-            let replica = Replica::start(folder.path(), &format!("{name}-{one}"));
-            replica.manners.is_open.send_replace(false);
+            let replica = MockReplica::start(folder.path(), &format!("{name}-{one}"));
+            replica.state.is_open.send_replace(false);
             let end = ReplicaEnd {
                 crash: crash.clone(),
             };
-            let mut ends = coordinator.told.ends.lock().unwrap();
+            let mut ends = coordinator.state.ends.lock().unwrap();
             ends.insert(replica.route().id, end);
             replica
         });
@@ -175,36 +177,36 @@ async fn what_a_replica_had_begun_is_begun_elsewhere_unless_its_own_program_ende
             stateful,
             asleep: false,
             shadow_percent: 0,
-            replicas: replicas.iter().map(Replica::route).collect(),
+            replicas: replicas.iter().map(MockReplica::route).collect(),
         }]);
-        coordinator.until_settled(index).await;
+        coordinator.wait_until_drained(index).await;
         let caller = running.caller.clone();
-        let asked = tokio::spawn(async move { caller.post("/churn", "1").await });
-        let (dies, heir) = tokio::select! {
-            () = replicas[0].until_begun(1) => (0, 1),
-            () = replicas[1].until_begun(1) => (1, 0),
+        let request = tokio::spawn(async move { caller.post("/churn", "1").await });
+        let (victim, survivor) = tokio::select! {
+            () = replicas[0].wait_for_requests(1) => (0, 1),
+            () = replicas[1].wait_for_requests(1) => (1, 0),
         };
-        replicas[heir].manners.is_open.send_replace(true);
-        replicas[dies].kill();
-        let heard = asked.await.unwrap();
-        assert_eq!(heard.status.as_u16(), status, "{name}: {heard:?}");
+        replicas[survivor].state.is_open.send_replace(true);
+        replicas[victim].kill();
+        let response = request.await.unwrap();
+        assert_eq!(response.status.as_u16(), status, "{name}: {response:?}");
         if let Some(crash) = crash {
-            let message = heard.json()["message"].to_string();
+            let message = response.json()["message"].to_string();
             assert!(message.contains(&crash), "{message}");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shadow_sees_every_second_request_and_nobody_waits_for_what_it_answers() {
+async fn shadow_receives_its_share_without_delaying_clients() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let running = Running::start(config(&coordinator)).await;
-    let (serves, shadow) = (
-        Replica::start(folder.path(), "serves"),
-        Replica::start(folder.path(), "shadow"),
+    let coordinator = MockCoordinator::start().await;
+    let running = TestGateway::start(config(&coordinator)).await;
+    let (primary, shadow) = (
+        MockReplica::start(folder.path(), "serves"),
+        MockReplica::start(folder.path(), "shadow"),
     );
-    let version = |version, weight_percent, shadow_percent, replica: &Replica| VersionRoute {
+    let version = |version, weight_percent, shadow_percent, replica: &MockReplica| VersionRoute {
         version,
         weight_percent,
         canary: false,
@@ -213,33 +215,35 @@ async fn a_shadow_sees_every_second_request_and_nobody_waits_for_what_it_answers
         stateful: false,
         replicas: vec![replica.route()],
     };
-    let routes = vec![version(1, 100, 0, &serves), version(2, 0, 50, &shadow)];
+    let routes = vec![version(1, 100, 0, &primary), version(2, 0, 50, &shadow)];
     let index = coordinator.serve_routes(routes);
-    coordinator.until_settled(index).await;
+    coordinator.wait_until_drained(index).await;
     // It hangs with its first copies, and nobody notices.
-    shadow.manners.is_open.send_replace(false);
+    shadow.state.is_open.send_replace(false);
     for _ in 0..10 {
         assert_eq!(running.caller.post("/churn", "1").await.replica(), "serves");
     }
-    shadow.until_begun(5).await;
-    shadow.manners.is_open.send_replace(true);
+    shadow.wait_for_requests(5).await;
+    shadow.state.is_open.send_replace(true);
     // What names its version is for that one alone.
     assert_eq!(
         running.caller.post("/churn/v1", "1").await.replica(),
         "serves"
     );
-    let told = |reports: &[TrafficReport]| {
+    let is_reported = |reports: &[TrafficReport]| {
         let versions = reports.iter().flat_map(|report| &report.versions);
         let shadow = versions.filter(|version| version.version == 2);
         shadow.map(|version| version.requests).sum::<u64>() == 5
     };
-    let sums = coordinator.until("of five copies", told).await;
+    let sums = coordinator
+        .wait_for_reports("of five copies", is_reported)
+        .await;
     assert_eq!(sums[&1].requests, 11);
-    assert_eq!(shadow.begun(), 5);
+    assert_eq!(shadow.started(), 5);
 }
 
 /// A server that ends each connection at once, or when it has read a whole request.
-fn slams_the_door(folder: &Path, name: &str, reads: bool) -> ReplicaRoute {
+fn disconnecting_replica(folder: &Path, name: &str, reads: bool) -> ReplicaRoute {
     let socket = folder.join(name);
     let listener = UnixListener::bind(&socket).unwrap();
     tokio::spawn(async move {
@@ -260,10 +264,10 @@ fn slams_the_door(folder: &Path, name: &str, reads: bool) -> ReplicaRoute {
 }
 
 #[tokio::test]
-async fn what_a_replica_has_not_read_is_answered_by_another_and_what_it_has_read_is_not_repeated() {
+async fn retries_post_only_if_replica_did_not_read_it() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let good = Replica::start(folder.path(), "good");
+    let coordinator = MockCoordinator::start().await;
+    let good = MockReplica::start(folder.path(), "good");
     let version = |replica| VersionRoute {
         version: 1,
         weight_percent: 100,
@@ -273,18 +277,25 @@ async fn what_a_replica_has_not_read_is_answered_by_another_and_what_it_has_read
         shadow_percent: 0,
         replicas: vec![replica, good.route()],
     };
-    let running = Running::start(config(&coordinator)).await;
-    coordinator.serve_routes(vec![version(slams_the_door(folder.path(), "deaf", false))]);
+    let running = TestGateway::start(config(&coordinator)).await;
+    coordinator.serve_routes(vec![version(disconnecting_replica(
+        folder.path(),
+        "deaf",
+        false,
+    ))]);
     for _ in 0..20 {
         assert_eq!(
             running.caller.post("/churn", "the end").await.replica(),
             "good"
         );
     }
-    let begun = good.begun();
-    let index =
-        coordinator.serve_routes(vec![version(slams_the_door(folder.path(), "rude", true))]);
-    coordinator.until_settled(index).await;
+    let started = good.started();
+    let index = coordinator.serve_routes(vec![version(disconnecting_replica(
+        folder.path(),
+        "rude",
+        true,
+    ))]);
+    coordinator.wait_until_drained(index).await;
     let mut statuses = BTreeMap::new();
     for _ in 0..4 {
         *statuses
@@ -300,35 +311,34 @@ async fn what_a_replica_has_not_read_is_answered_by_another_and_what_it_has_read
         // What only reads may be asked twice.
         assert_eq!(running.caller.get("/churn").await.status, StatusCode::OK);
     }
-    let answered = statuses.get(&200).copied().unwrap_or_default();
+    let completed = statuses.get(&200).copied().unwrap_or_default();
     assert_eq!(
-        answered,
-        good.begun() - begun,
+        completed,
+        good.started() - started,
         "none was asked twice: {statuses:?}"
     );
     assert_eq!(
-        statuses.get(&502).copied().unwrap_or_default() + answered,
+        statuses.get(&502).copied().unwrap_or_default() + completed,
         4,
         "{statuses:?}"
     );
 }
 
 #[tokio::test]
-async fn nobody_is_sent_a_request_after_four_replicas_also_where_the_last_did_not_crash_by_itself()
-{
+async fn stops_after_four_attempts_even_if_last_is_retryable() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let busy = ["1", "2", "3"].map(|name| Replica::start(folder.path(), name));
+    let coordinator = MockCoordinator::start().await;
+    let busy = ["1", "2", "3"].map(|name| MockReplica::start(folder.path(), name));
     for replica in &busy {
-        replica.manners.refuses.store(true, Ordering::Relaxed);
+        replica.state.is_overloaded.store(true, Ordering::Relaxed);
     }
-    let good = Replica::start(folder.path(), "good");
+    let good = MockReplica::start(folder.path(), "good");
     let was_killed = ("killed".to_owned(), ReplicaEnd { crash: None });
-    coordinator.told.ends.lock().unwrap().extend([was_killed]);
+    coordinator.state.ends.lock().unwrap().extend([was_killed]);
     // Turns begin with the second.
     let mut replicas = vec![good.route()];
-    replicas.extend(busy.iter().map(Replica::route));
-    replicas.push(slams_the_door(folder.path(), "killed", true));
+    replicas.extend(busy.iter().map(MockReplica::route));
+    replicas.push(disconnecting_replica(folder.path(), "killed", true));
     coordinator.serve_routes(vec![VersionRoute {
         version: 1,
         weight_percent: 100,
@@ -338,88 +348,94 @@ async fn nobody_is_sent_a_request_after_four_replicas_also_where_the_last_did_no
         shadow_percent: 0,
         replicas,
     }]);
-    let running = Running::start(config(&coordinator)).await;
-    let heard = running.caller.post("/churn", "the end").await;
-    assert_eq!(heard.status, StatusCode::BAD_GATEWAY, "{heard:?}");
-    assert_eq!(good.begun(), 0);
+    let running = TestGateway::start(config(&coordinator)).await;
+    let response = running.caller.post("/churn", "the end").await;
+    assert_eq!(response.status, StatusCode::BAD_GATEWAY, "{response:?}");
+    assert_eq!(good.started(), 0);
 }
 
 #[tokio::test]
-async fn a_replica_that_refuses_is_replaced_by_another_and_quoted_where_there_is_none() {
+async fn retries_503_and_forwards_it_when_all_replicas_reject() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
+    let coordinator = MockCoordinator::start().await;
     let replicas = [
-        Replica::start(folder.path(), "busy"),
-        Replica::start(folder.path(), "free"),
+        MockReplica::start(folder.path(), "busy"),
+        MockReplica::start(folder.path(), "free"),
     ];
-    replicas[0].manners.refuses.store(true, Ordering::Relaxed);
+    replicas[0]
+        .state
+        .is_overloaded
+        .store(true, Ordering::Relaxed);
     coordinator.serve(&[(1, 100, &[&replicas[0], &replicas[1]])]);
-    let running = Running::start(config(&coordinator)).await;
+    let running = TestGateway::start(config(&coordinator)).await;
     for _ in 0..20 {
         assert_eq!(running.caller.post("/churn", "1").await.replica(), "free");
     }
-    replicas[1].manners.refuses.store(true, Ordering::Relaxed);
-    let heard = running.caller.post("/churn", "1").await;
-    assert_eq!(heard.status, StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(heard.headers["retry-after"], "1");
-    assert_eq!(heard.json()["error"], "32 requests wait already");
+    replicas[1]
+        .state
+        .is_overloaded
+        .store(true, Ordering::Relaxed);
+    let response = running.caller.post("/churn", "1").await;
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(response.headers["retry-after"], "1");
+    assert_eq!(response.json()["error"], "32 requests wait already");
 }
 
 #[tokio::test]
-async fn a_slow_replica_is_asked_less_and_given_up_in_the_end() {
+async fn slow_replica_is_avoided_and_times_out() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
+    let coordinator = MockCoordinator::start().await;
     let replicas = [
-        Replica::start(folder.path(), "slow"),
-        Replica::start(folder.path(), "quick"),
+        MockReplica::start(folder.path(), "slow"),
+        MockReplica::start(folder.path(), "quick"),
     ];
-    replicas[0].manners.is_open.send_replace(false);
+    replicas[0].state.is_open.send_replace(false);
     coordinator.serve(&[(1, 100, &[&replicas[0], &replicas[1]])]);
-    let mut patience = config(&coordinator);
-    patience.answer_within = Duration::from_millis(300);
-    let running = Running::start(patience).await;
+    let mut short_timeout = config(&coordinator);
+    short_timeout.response_timeout = Duration::from_millis(300);
+    let running = TestGateway::start(short_timeout).await;
     let first = {
         let caller = running.caller.clone();
         tokio::spawn(async move {
-            let mut heard = caller.post("/churn", "1").await;
-            while heard.status == StatusCode::OK {
-                heard = caller.post("/churn", "1").await;
+            let mut response = caller.post("/churn", "1").await;
+            while response.status == StatusCode::OK {
+                response = caller.post("/churn", "1").await;
             }
-            heard
+            response
         })
     };
-    replicas[0].until_begun(1).await;
+    replicas[0].wait_for_requests(1).await;
     for _ in 0..20 {
         assert_eq!(running.caller.post("/churn", "1").await.replica(), "quick");
     }
-    let heard = first.await.unwrap();
-    assert_eq!(heard.status, StatusCode::GATEWAY_TIMEOUT);
-    assert_eq!(heard.json()["code"], "unavailable");
+    let response = first.await.unwrap();
+    assert_eq!(response.status, StatusCode::GATEWAY_TIMEOUT);
+    assert_eq!(response.json()["code"], "unavailable");
 }
 
 #[tokio::test]
-async fn the_first_request_waits_for_the_first_replica() {
+async fn request_waits_for_first_replica() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
+    let coordinator = MockCoordinator::start().await;
     coordinator.serve(&[]);
-    let running = Running::start(config(&coordinator)).await;
+    let running = TestGateway::start(config(&coordinator)).await;
     let caller = running.caller.clone();
     let first = tokio::spawn(async move { caller.post("/churn", "1").await });
     coordinator
-        .until("of the empty table", |reports| !reports.is_empty())
+        .wait_for_reports("of the empty table", |reports| !reports.is_empty())
         .await;
-    let replica = Replica::start(folder.path(), "new");
+    let replica = MockReplica::start(folder.path(), "new");
     coordinator.serve(&[(1, 100, &[&replica])]);
     assert_eq!(first.await.unwrap().replica(), "new");
 }
 
 #[tokio::test]
-async fn a_quiet_version_on_trial_is_asked_for_its_example() {
+async fn idle_canary_is_probed_with_its_example() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let replicas = ["1", "2", "3"].map(|name| Replica::start(folder.path(), name));
+    let coordinator = MockCoordinator::start().await;
+    let replicas = ["1", "2", "3"].map(|name| MockReplica::start(folder.path(), name));
     replicas[2]
-        .manners
+        .state
         .has_example
         .store(false, Ordering::Relaxed);
     let version = |version: usize, weight_percent, canary| VersionRoute {
@@ -436,9 +452,9 @@ async fn a_quiet_version_on_trial_is_asked_for_its_example() {
         version(2, 10, true),
         version(3, 10, true),
     ]);
-    let _running = Running::start(config(&coordinator)).await;
+    let _running = TestGateway::start(config(&coordinator)).await;
     let sums = coordinator
-        .until("of enough trials", |reports| {
+        .wait_for_reports("of enough trials", |reports| {
             let versions = reports.iter().flat_map(|report| &report.versions);
             versions
                 .filter(|version| version.version == 2)

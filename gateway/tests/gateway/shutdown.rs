@@ -1,63 +1,65 @@
 //! A gateway leaves without anybody losing an answer.
 
-use crate::support::{Caller, Coordinator, Heard, Replica, Running, config, post_to};
+use crate::support::{
+    MockCoordinator, MockReplica, TestClient, TestGateway, TestResponse, config, post_to,
+};
 use axum::http::header;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
 #[tokio::test]
-async fn what_is_under_way_is_answered_and_told_of_before_the_gateway_ends() {
+async fn shutdown_completes_and_reports_in_flight_requests() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let replica = Replica::start(folder.path(), "a");
-    replica.manners.is_open.send_replace(false);
+    let coordinator = MockCoordinator::start().await;
+    let replica = MockReplica::start(folder.path(), "a");
+    replica.state.is_open.send_replace(false);
     coordinator.serve(&[(1, 100, &[&replica])]);
-    let mut running = Running::start(config(&coordinator)).await;
+    let mut running = TestGateway::start(config(&coordinator)).await;
     let caller = running.caller.clone();
     let last = tokio::spawn(async move { caller.post("/churn", "1").await });
-    replica.until_begun(1).await;
-    running.stops.cancel();
+    replica.wait_for_requests(1).await;
+    running.shutdown.cancel();
     let ended = tokio::spawn(running.gateway.take().unwrap().wait());
     while tokio::net::TcpStream::connect(running.address)
         .await
         .is_ok()
     {}
     assert!(!ended.is_finished());
-    replica.manners.is_open.send_replace(true);
-    let heard = last.await.unwrap();
-    assert_eq!(heard.headers[header::CONNECTION], "close");
-    assert_eq!(heard.replica(), "a");
+    replica.state.is_open.send_replace(true);
+    let response = last.await.unwrap();
+    assert_eq!(response.headers[header::CONNECTION], "close");
+    assert_eq!(response.replica(), "a");
     ended.await.unwrap();
     let sums = coordinator
-        .until("of the last request", |reports| !reports.is_empty())
+        .wait_for_reports("of the last request", |reports| !reports.is_empty())
         .await;
     assert_eq!((sums[&1].requests, sums[&1].in_flight), (1, 0));
 }
 
 #[tokio::test]
-async fn what_does_not_end_is_cut_off_within_the_bound() {
+async fn shutdown_aborts_requests_after_drain_timeout() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let replica = Replica::start(folder.path(), "a");
-    replica.manners.is_open.send_replace(false);
+    let coordinator = MockCoordinator::start().await;
+    let replica = MockReplica::start(folder.path(), "a");
+    replica.state.is_open.send_replace(false);
     coordinator.serve(&[(1, 100, &[&replica])]);
-    let mut hasty = config(&coordinator);
-    hasty.stop_within = Duration::from_millis(50);
-    let mut running = Running::start(hasty).await;
+    let mut short_drain = config(&coordinator);
+    short_drain.drain_timeout = Duration::from_millis(50);
+    let mut running = TestGateway::start(short_drain).await;
     let caller = running.caller.clone();
-    let last = tokio::spawn(async move { caller.ask(post_to("/churn", "1")).await });
-    replica.until_begun(1).await;
-    running.stops.cancel();
+    let last = tokio::spawn(async move { caller.fetch(post_to("/churn", "1")).await });
+    replica.wait_for_requests(1).await;
+    running.shutdown.cancel();
     running.gateway.take().unwrap().wait().await;
     assert!(last.await.unwrap().is_err());
 }
 
 /// Two gateways, as whoever spreads requests over them knows them: by their health.
-struct Pair(Mutex<[Caller; 2]>);
+struct LoadBalancer(Mutex<[TestClient; 2]>);
 
-impl Pair {
-    async fn healthy(&self) -> Caller {
+impl LoadBalancer {
+    async fn healthy(&self) -> TestClient {
         loop {
             let pair = self.0.lock().unwrap().clone();
             for gateway in pair {
@@ -70,55 +72,55 @@ impl Pair {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_gateways_are_restarted_one_after_the_other_and_no_request_is_lost() {
+async fn rolling_restart_of_two_gateways_loses_no_requests() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let replica = Replica::start(folder.path(), "a");
+    let coordinator = MockCoordinator::start().await;
+    let replica = MockReplica::start(folder.path(), "a");
     coordinator.serve(&[(1, 100, &[&replica])]);
-    let mut lingers = config(&coordinator);
-    lingers.linger = Duration::from_millis(200);
+    let mut with_linger = config(&coordinator);
+    with_linger.linger = Duration::from_millis(200);
     let mut running = [
-        Running::start(lingers.clone()).await,
-        Running::start(lingers.clone()).await,
+        TestGateway::start(with_linger.clone()).await,
+        TestGateway::start(with_linger.clone()).await,
     ];
     let pair = running.each_ref().map(|gateway| gateway.caller.clone());
-    let pair = Arc::new(Pair(Mutex::new(pair)));
-    let goes_on = tokio::sync::watch::Sender::new(true);
+    let pair = Arc::new(LoadBalancer(Mutex::new(pair)));
+    let is_running = tokio::sync::watch::Sender::new(true);
     let mut callers = JoinSet::new();
     for _ in 0..4 {
-        let (pair, goes_on) = (Arc::clone(&pair), goes_on.subscribe());
+        let (pair, is_running) = (Arc::clone(&pair), is_running.subscribe());
         callers.spawn(async move {
-            let mut answered = 0;
-            while *goes_on.borrow() {
+            let mut completed = 0;
+            while *is_running.borrow() {
                 let gateway = pair.healthy().await;
                 for _ in 0..5 {
                     match gateway.send(post_to("/churn", "1")).await {
-                        Ok(answer) => Heard::of(answer).await.unwrap().replica(),
+                        Ok(response) => TestResponse::read(response).await.unwrap().replica(),
                         // Turned away before anything was sent: nothing is lost, and the other is asked.
                         Err(error) if error.is_connect() => break,
                         Err(error) => panic!("{error:?}"),
                     };
-                    answered += 1;
+                    completed += 1;
                 }
             }
-            answered
+            completed
         });
     }
     for restarts in 0..4 {
-        let leaving = &mut running[restarts % 2];
-        leaving.stops.cancel();
-        leaving.gateway.take().unwrap().wait().await;
-        *leaving = Running::start(lingers.clone()).await;
-        pair.0.lock().unwrap()[restarts % 2] = leaving.caller.clone();
+        let restarting = &mut running[restarts % 2];
+        restarting.shutdown.cancel();
+        restarting.gateway.take().unwrap().wait().await;
+        *restarting = TestGateway::start(with_linger.clone()).await;
+        pair.0.lock().unwrap()[restarts % 2] = restarting.caller.clone();
         // The other may only leave when this one is known to be there.
-        while !leaving.caller.is_healthy().await {}
+        while !restarting.caller.is_healthy().await {}
     }
-    goes_on.send_replace(false);
+    is_running.send_replace(false);
     assert!(
         callers
             .join_all()
             .await
             .iter()
-            .all(|answered| *answered > 0)
+            .all(|completed| *completed > 0)
     );
 }

@@ -1,6 +1,6 @@
 //! Large bodies pass through as they come, within their limits.
 
-use crate::support::{ANA, Coordinator, Replica, Running, config, post_to};
+use crate::support::{ANA, MockCoordinator, MockReplica, TestGateway, config, post_to};
 use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// A body that goes on for as long as somebody sends.
-fn open_body() -> (mpsc::Sender<Bytes>, Body) {
+fn channel_body() -> (mpsc::Sender<Bytes>, Body) {
     let (sender, mut chunks) = mpsc::channel::<Bytes>(1);
     let frames = futures::stream::poll_fn(move |context| {
         let next = chunks.poll_recv(context);
@@ -24,13 +24,13 @@ fn open_body() -> (mpsc::Sender<Bytes>, Body) {
 }
 
 #[tokio::test]
-async fn bytes_come_back_while_more_are_still_being_sent() {
+async fn streams_response_while_request_is_uploading() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let replica = Replica::start(folder.path(), "a");
+    let coordinator = MockCoordinator::start().await;
+    let replica = MockReplica::start(folder.path(), "a");
     coordinator.serve(&[(1, 100, &[&replica])]);
-    let running = Running::start(config(&coordinator)).await;
-    let (sender, body) = open_body();
+    let running = TestGateway::start(config(&coordinator)).await;
+    let (sender, body) = channel_body();
     let chunk = Bytes::from(vec![7; CHUNK_BYTES]);
     let sending = {
         let chunk = chunk.clone();
@@ -42,18 +42,18 @@ async fn bytes_come_back_while_more_are_still_being_sent() {
             sender
         })
     };
-    let answer = running
+    let response = running
         .caller
         .send(post_to("/churn/echo", body))
         .await
         .unwrap();
     let sender = sending.await.unwrap();
-    assert_eq!(answer.status(), StatusCode::OK);
-    let mut answer = answer.into_body();
-    let mut heard = 0;
+    assert_eq!(response.status(), StatusCode::OK);
+    let mut response = response.into_body();
+    let mut received = 0;
     for sent in 2..100 {
-        while heard < sent * CHUNK_BYTES {
-            heard += answer
+        while received < sent * CHUNK_BYTES {
+            received += response
                 .frame()
                 .await
                 .unwrap()
@@ -65,19 +65,19 @@ async fn bytes_come_back_while_more_are_still_being_sent() {
         sender.send(chunk.clone()).await.unwrap();
     }
     drop(sender);
-    heard += answer.collect().await.unwrap().to_bytes().len();
-    assert_eq!(heard, 100 * CHUNK_BYTES);
+    received += response.collect().await.unwrap().to_bytes().len();
+    assert_eq!(received, 100 * CHUNK_BYTES);
 }
 
 #[tokio::test]
-async fn a_body_of_any_form_passes_up_to_the_limit_and_not_beyond() {
+async fn enforces_body_limit_for_fixed_length_and_chunked_bodies() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let replica = Replica::start(folder.path(), "a");
+    let coordinator = MockCoordinator::start().await;
+    let replica = MockReplica::start(folder.path(), "a");
     coordinator.serve(&[(1, 100, &[&replica])]);
     let mut limited = config(&coordinator);
-    limited.largest_body_bytes = 1 << 20;
-    let running = Running::start(limited).await;
+    limited.max_body_bytes = 1 << 20;
+    let running = TestGateway::start(limited).await;
     for bytes in [
         0,
         1,
@@ -87,8 +87,8 @@ async fn a_body_of_any_form_passes_up_to_the_limit_and_not_beyond() {
         (1 << 20) + 1,
         4 << 20,
     ] {
-        let whole = post_to("/churn/count", vec![7; bytes]);
-        let (sender, body) = open_body();
+        let fixed_length = post_to("/churn/count", vec![7; bytes]);
+        let (sender, body) = channel_body();
         tokio::spawn(async move {
             for chunk in vec![7; bytes].chunks(10_000) {
                 // Refused in the middle, the rest is not wanted.
@@ -97,22 +97,22 @@ async fn a_body_of_any_form_passes_up_to_the_limit_and_not_beyond() {
                 }
             }
         });
-        for request in [whole, post_to("/churn/count", body)] {
-            let heard = running.caller.ask(request).await;
+        for request in [fixed_length, post_to("/churn/count", body)] {
+            let response = running.caller.fetch(request).await;
             if bytes <= 1 << 20 {
-                let heard = heard.unwrap();
+                let response = response.unwrap();
                 assert_eq!(
-                    (heard.status, heard.body),
+                    (response.status, response.body),
                     (StatusCode::OK, bytes.to_string().into())
                 );
-            } else if let Ok(heard) = heard {
+            } else if let Ok(response) = response {
                 // Whoever goes on sending may find the door closed instead.
-                assert_eq!(heard.status, StatusCode::PAYLOAD_TOO_LARGE);
-                assert_eq!(heard.json()["allowed"], "1048576 bytes");
+                assert_eq!(response.status, StatusCode::PAYLOAD_TOO_LARGE);
+                assert_eq!(response.json()["allowed"], "1048576 bytes");
             }
         }
     }
-    let sums = coordinator.until("of the requests", |reports| {
+    let sums = coordinator.wait_for_reports("of the requests", |reports| {
         reports.iter().any(|report| !report.versions.is_empty())
     });
     assert_eq!(
@@ -123,12 +123,12 @@ async fn a_body_of_any_form_passes_up_to_the_limit_and_not_beyond() {
 }
 
 #[tokio::test]
-async fn heads_without_end_are_refused() {
+async fn rejects_oversized_request_headers() {
     let folder = tempfile::tempdir().unwrap();
-    let coordinator = Coordinator::start().await;
-    let replica = Replica::start(folder.path(), "a");
+    let coordinator = MockCoordinator::start().await;
+    let replica = MockReplica::start(folder.path(), "a");
     coordinator.serve(&[(1, 100, &[&replica])]);
-    let running = Running::start(config(&coordinator)).await;
+    let running = TestGateway::start(config(&coordinator)).await;
     let request = |bytes: usize| {
         let request = Request::post("/churn").header(header::AUTHORIZATION, ANA);
         request
@@ -137,22 +137,30 @@ async fn heads_without_end_are_refused() {
             .unwrap()
     };
     assert_eq!(
-        running.caller.ask(request(20_000)).await.unwrap().replica(),
+        running
+            .caller
+            .fetch(request(20_000))
+            .await
+            .unwrap()
+            .replica(),
         "a"
     );
     let many = (0..100).fold(Request::get("/healthz"), |head, _| {
         head.header("x-one", "1")
     });
-    let heard = running.caller.ask(many.body(Body::empty()).unwrap()).await;
-    assert_eq!(heard.unwrap().status, 431);
+    let response = running
+        .caller
+        .fetch(many.body(Body::empty()).unwrap())
+        .await;
+    assert_eq!(response.unwrap().status, 431);
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     let head = format!(
         "POST /churn HTTP/1.1\r\nhost: a\r\nx-much: {}",
         "x".repeat(60_000)
     );
     let _ = stream.write_all(head.as_bytes()).await;
-    let mut heard = Vec::new();
-    let _ = stream.read_to_end(&mut heard).await;
-    let heard = String::from_utf8_lossy(&heard).into_owned();
-    assert!(heard.starts_with("HTTP/1.1 431 "), "{heard}");
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    let response = String::from_utf8_lossy(&response).into_owned();
+    assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
 }

@@ -34,9 +34,9 @@ use tokio_util::sync::CancellationToken;
 pub const ANA: &str = "Bearer ana";
 
 /// What a part of the story runs on: dropping it is `kill -9`, with every connection.
-struct Machine(Option<Runtime>);
+struct ServerRuntime(Option<Runtime>);
 
-impl Machine {
+impl ServerRuntime {
     fn new() -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -45,12 +45,12 @@ impl Machine {
         Self(Some(runtime.unwrap()))
     }
 
-    fn spawn(&self, what: impl Future<Output = ()> + Send + 'static) {
-        self.0.as_ref().unwrap().spawn(what);
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.0.as_ref().unwrap().spawn(task);
     }
 }
 
-impl Drop for Machine {
+impl Drop for ServerRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -59,45 +59,45 @@ impl Drop for Machine {
 }
 
 /// What the coordinator tells and hears.
-pub struct Told {
+pub struct CoordinatorState {
     table: watch::Sender<RouteTable>,
     /// The table by which the gateway sends: it asks for what comes after.
-    held: watch::Sender<u64>,
+    applied: watch::Sender<u64>,
     reports: watch::Sender<Vec<TrafficReport>>,
-    pub asked_who: AtomicU64,
+    pub whoami_calls: AtomicU64,
     /// What became of replicas, by name; of others nobody knows.
     pub ends: Mutex<HashMap<String, ReplicaEnd>>,
 }
 
-pub struct Coordinator {
-    pub told: Arc<Told>,
+pub struct MockCoordinator {
+    pub state: Arc<CoordinatorState>,
     address: SocketAddr,
-    machine: Option<Machine>,
+    runtime: Option<ServerRuntime>,
 }
 
-impl Coordinator {
+impl MockCoordinator {
     pub async fn start() -> Self {
-        let told = Told {
+        let state = CoordinatorState {
             table: watch::Sender::new(RouteTable::default()),
-            held: watch::Sender::new(0),
+            applied: watch::Sender::new(0),
             reports: watch::Sender::new(Vec::new()),
-            asked_who: AtomicU64::new(0),
+            whoami_calls: AtomicU64::new(0),
             ends: Mutex::default(),
         };
         let mut coordinator = Self {
-            told: Arc::new(told),
+            state: Arc::new(state),
             address: "127.0.0.1:0".parse().unwrap(),
-            machine: None,
+            runtime: None,
         };
-        coordinator.come_back().await;
+        coordinator.listen().await;
         coordinator
     }
 
-    pub fn go_away(&mut self) {
-        self.machine = None;
+    pub fn stop(&mut self) {
+        self.runtime = None;
     }
 
-    pub async fn come_back(&mut self) {
+    pub async fn listen(&mut self) {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();
         socket.bind(self.address).unwrap();
@@ -109,13 +109,13 @@ impl Coordinator {
             .route("/v1/routes/replicas/{replica}", get(replica_end))
             .route("/v1/traffic", post(traffic))
             .route("/v1/whoami", get(whoami))
-            .with_state(Arc::clone(&self.told));
-        let machine = Machine::new();
-        machine.spawn(async move {
+            .with_state(Arc::clone(&self.state));
+        let runtime = ServerRuntime::new();
+        runtime.spawn(async move {
             let listener = TcpListener::from_std(listener).unwrap();
             axum::serve(listener, routes).await.unwrap();
         });
-        self.machine = Some(machine);
+        self.runtime = Some(runtime);
     }
 
     pub fn url(&self) -> String {
@@ -123,7 +123,7 @@ impl Coordinator {
     }
 
     /// Serves these versions of `churn` from now on; answers the table's index.
-    pub fn serve(&self, versions: &[(u64, u32, &[&Replica])]) -> u64 {
+    pub fn serve(&self, versions: &[(u64, u32, &[&MockReplica])]) -> u64 {
         let versions = versions
             .iter()
             .map(|(version, weight_percent, replicas)| VersionRoute {
@@ -139,7 +139,7 @@ impl Coordinator {
     }
 
     pub fn serve_routes(&self, versions: Vec<VersionRoute>) -> u64 {
-        self.told.table.send_modify(|table| {
+        self.state.table.send_modify(|table| {
             table.index += 1;
             table.models = vec![ModelRoute {
                 model: "churn".to_owned(),
@@ -147,29 +147,29 @@ impl Coordinator {
                 versions,
             }];
         });
-        self.told.table.borrow().index
+        self.state.table.borrow().index
     }
 
     /// Waits until new requests go by this table, whatever is still under way by an older one.
-    pub async fn until_held(&self, index: u64) {
-        let mut held = self.told.held.subscribe();
-        let held = held.wait_for(|held| *held >= index);
-        let waited = tokio::time::timeout(Duration::from_secs(60), held).await;
+    pub async fn wait_until_applied(&self, index: u64) {
+        let mut applied = self.state.applied.subscribe();
+        let applied = applied.wait_for(|applied| *applied >= index);
+        let waited = tokio::time::timeout(Duration::from_secs(60), applied).await;
         waited
             .expect("the gateway asks for the next table")
             .unwrap();
     }
 
     /// Waits until the reports say so; answers all that was counted until then, by version.
-    pub async fn until(
+    pub async fn wait_for_reports(
         &self,
         what: &str,
-        seen: impl Fn(&[TrafficReport]) -> bool,
+        condition: impl Fn(&[TrafficReport]) -> bool,
     ) -> HashMap<u64, VersionTraffic> {
-        let mut reports = self.told.reports.subscribe();
+        let mut reports = self.state.reports.subscribe();
         let waited = tokio::time::timeout(
             Duration::from_secs(30),
-            reports.wait_for(|reports| seen(reports)),
+            reports.wait_for(|reports| condition(reports)),
         )
         .await;
         let reports = waited
@@ -188,14 +188,14 @@ impl Coordinator {
     }
 
     /// Waits until the gateway sends nothing by an older table than this, nor has anything under way by one.
-    pub async fn until_settled(&self, index: u64) -> HashMap<u64, VersionTraffic> {
+    pub async fn wait_until_drained(&self, index: u64) -> HashMap<u64, VersionTraffic> {
         let settled =
             |reports: &[TrafficReport]| reports.last().is_some_and(|last| last.routes >= index);
-        self.until("of the newest table", settled).await
+        self.wait_for_reports("of the newest table", settled).await
     }
 }
 
-fn refused(status: StatusCode) -> Response {
+fn error_response(status: StatusCode) -> Response {
     (status, Json(ErrorBody::default())).into_response()
 }
 
@@ -206,17 +206,17 @@ fn is_gateway(headers: &HeaderMap) -> bool {
 }
 
 async fn routes(
-    State(told): State<Arc<Told>>,
+    State(state): State<Arc<CoordinatorState>>,
     Query(query): Query<HashMap<String, u64>>,
     headers: HeaderMap,
 ) -> Response {
     if !is_gateway(&headers) {
-        return refused(StatusCode::UNAUTHORIZED);
+        return error_response(StatusCode::UNAUTHORIZED);
     }
     if let Some(after) = query.get("after") {
-        told.held.send_replace(*after);
+        state.applied.send_replace(*after);
     }
-    let mut tables = told.table.subscribe();
+    let mut tables = state.table.subscribe();
     let table = tables
         .wait_for(|table| query.get("after") != Some(&table.index))
         .await;
@@ -224,38 +224,38 @@ async fn routes(
 }
 
 async fn replica_end(
-    State(told): State<Arc<Told>>,
+    State(state): State<Arc<CoordinatorState>>,
     UrlPath(replica): UrlPath<String>,
     headers: HeaderMap,
 ) -> Response {
     if !is_gateway(&headers) {
-        return refused(StatusCode::UNAUTHORIZED);
+        return error_response(StatusCode::UNAUTHORIZED);
     }
-    match told.ends.lock().unwrap().get(&replica) {
+    match state.ends.lock().unwrap().get(&replica) {
         Some(end) => Json(end).into_response(),
-        None => refused(StatusCode::NOT_FOUND),
+        None => error_response(StatusCode::NOT_FOUND),
     }
 }
 
 async fn traffic(
-    State(told): State<Arc<Told>>,
+    State(state): State<Arc<CoordinatorState>>,
     headers: HeaderMap,
     Json(report): Json<TrafficReport>,
 ) -> Response {
     if !is_gateway(&headers) {
-        return refused(StatusCode::UNAUTHORIZED);
+        return error_response(StatusCode::UNAUTHORIZED);
     }
-    told.reports.send_modify(|reports| reports.push(report));
+    state.reports.send_modify(|reports| reports.push(report));
     StatusCode::OK.into_response()
 }
 
-async fn whoami(State(told): State<Arc<Told>>, headers: HeaderMap) -> Response {
-    told.asked_who.fetch_add(1, Ordering::Relaxed);
+async fn whoami(State(state): State<Arc<CoordinatorState>>, headers: HeaderMap) -> Response {
+    state.whoami_calls.fetch_add(1, Ordering::Relaxed);
     if headers
         .get(header::AUTHORIZATION)
         .is_none_or(|token| token != ANA)
     {
-        return refused(StatusCode::UNAUTHORIZED);
+        return error_response(StatusCode::UNAUTHORIZED);
     }
     let whoami = Whoami {
         user: "ana".to_owned(),
@@ -270,46 +270,46 @@ async fn whoami(State(told): State<Arc<Told>>, headers: HeaderMap) -> Response {
 }
 
 /// What a replica does and has seen.
-pub struct Manners {
+pub struct ReplicaState {
     name: String,
     /// While closed, predictions wait.
     pub is_open: watch::Sender<bool>,
     /// Predictions that have begun.
-    pub begun: watch::Sender<u64>,
+    pub started: watch::Sender<u64>,
     /// Refuses, as one that has too much to do.
-    pub refuses: AtomicBool,
+    pub is_overloaded: AtomicBool,
     /// Whether it knows an example.
     pub has_example: AtomicBool,
     /// Path and headers of each request.
-    pub seen: Mutex<Vec<(String, HeaderMap)>>,
+    pub requests: Mutex<Vec<(String, HeaderMap)>>,
 }
 
 /// A served model.
-pub struct Replica {
-    pub manners: Arc<Manners>,
+pub struct MockReplica {
+    pub state: Arc<ReplicaState>,
     socket: PathBuf,
-    machine: Option<Machine>,
+    runtime: Option<ServerRuntime>,
 }
 
-impl Replica {
+impl MockReplica {
     pub fn start(folder: &Path, name: &str) -> Self {
         let mut replica = Self {
-            manners: Arc::new(Manners {
+            state: Arc::new(ReplicaState {
                 name: name.to_owned(),
                 is_open: watch::Sender::new(true),
-                begun: watch::Sender::new(0),
-                refuses: AtomicBool::new(false),
+                started: watch::Sender::new(0),
+                is_overloaded: AtomicBool::new(false),
                 has_example: AtomicBool::new(true),
-                seen: Mutex::default(),
+                requests: Mutex::default(),
             }),
             socket: folder.join(name),
-            machine: None,
+            runtime: None,
         };
-        replica.come_back();
+        replica.listen();
         replica
     }
 
-    pub fn come_back(&mut self) {
+    pub fn listen(&mut self) {
         let routes = Router::new()
             .route("/predict", post(predict))
             .route("/example", post(example))
@@ -318,78 +318,82 @@ impl Replica {
             .route("/openapi.json", get(|| async { "{}" }))
             .fallback(|| async { "elsewhere" })
             .layer(axum::middleware::from_fn_with_state(
-                Arc::clone(&self.manners),
-                note,
+                Arc::clone(&self.state),
+                record_request,
             ))
             .layer(axum::extract::DefaultBodyLimit::disable())
-            .with_state(Arc::clone(&self.manners));
+            .with_state(Arc::clone(&self.state));
         let _ = std::fs::remove_file(&self.socket);
         let listener = std::os::unix::net::UnixListener::bind(&self.socket).unwrap();
         listener.set_nonblocking(true).unwrap();
-        let machine = Machine::new();
-        machine.spawn(async move {
+        let runtime = ServerRuntime::new();
+        runtime.spawn(async move {
             axum::serve(UnixListener::from_std(listener).unwrap(), routes)
                 .await
                 .unwrap();
         });
-        self.machine = Some(machine);
+        self.runtime = Some(runtime);
     }
 
     /// `kill -9`: its socket stays, and nobody listens there.
     pub fn kill(&mut self) {
-        self.machine = None;
+        self.runtime = None;
     }
 
     pub fn route(&self) -> ReplicaRoute {
         ReplicaRoute {
-            id: self.manners.name.clone(),
+            id: self.state.name.clone(),
             endpoint: format!("unix:{}", self.socket.display()),
         }
     }
 
     /// Waits until so many predictions have begun here.
-    pub async fn until_begun(&self, count: u64) {
-        let mut begun = self.manners.begun.subscribe();
+    pub async fn wait_for_requests(&self, count: u64) {
+        let mut started = self.state.started.subscribe();
         let waited = tokio::time::timeout(
             Duration::from_secs(30),
-            begun.wait_for(|begun| *begun >= count),
+            started.wait_for(|started| *started >= count),
         )
         .await;
         waited.expect("enough requests come here").unwrap();
     }
 
-    pub fn begun(&self) -> u64 {
-        *self.manners.begun.borrow()
+    pub fn started(&self) -> u64 {
+        *self.state.started.borrow()
     }
 }
 
-async fn note(State(manners): State<Arc<Manners>>, request: Request<Body>, next: Next) -> Response {
+async fn record_request(
+    State(state): State<Arc<ReplicaState>>,
+    request: Request<Body>,
+    next: Next,
+) -> Response {
     let seen = (request.uri().to_string(), request.headers().clone());
-    manners.seen.lock().unwrap().push(seen);
+    state.requests.lock().unwrap().push(seen);
     next.run(request).await
 }
 
 /// Answers which replica it is, and what it was given.
-async fn predict(State(manners): State<Arc<Manners>>, body: Bytes) -> Response {
-    if manners.refuses.load(Ordering::Relaxed) {
-        let words = Json(json!({"error": "32 requests wait already"}));
+async fn predict(State(state): State<Arc<ReplicaState>>, body: Bytes) -> Response {
+    if state.is_overloaded.load(Ordering::Relaxed) {
+        let error = Json(json!({"error": "32 requests wait already"}));
         return (
             StatusCode::SERVICE_UNAVAILABLE,
             [(header::RETRY_AFTER, "1")],
-            words,
+            error,
         )
             .into_response();
     }
-    manners.begun.send_modify(|begun| *begun += 1);
-    let mut is_open = manners.is_open.subscribe();
+    state.started.send_modify(|started| *started += 1);
+    let mut is_open = state.is_open.subscribe();
     is_open.wait_for(|is_open| *is_open).await.unwrap();
     let given = String::from_utf8_lossy(&body).into_owned();
-    Json(json!({"replica": manners.name, "given": given})).into_response()
+    Json(json!({"replica": state.name, "given": given})).into_response()
 }
 
-async fn example(State(manners): State<Arc<Manners>>) -> Response {
-    match manners.has_example.load(Ordering::Relaxed) {
-        true => predict(State(manners), Bytes::new()).await,
+async fn example(State(state): State<Arc<ReplicaState>>) -> Response {
+    match state.has_example.load(Ordering::Relaxed) {
+        true => predict(State(state), Bytes::new()).await,
         false => (StatusCode::NOT_FOUND, "no example").into_response(),
     }
 }
@@ -403,49 +407,49 @@ async fn count(mut body: Body) -> String {
 }
 
 /// A gateway that sends to these coordinators, as most stories want it.
-pub fn config(coordinator: &Coordinator) -> GatewayConfig {
-    let here = "127.0.0.1:0".parse().unwrap();
-    GatewayConfig::new(here, coordinator.url(), "gateway".to_owned())
+pub fn config(coordinator: &MockCoordinator) -> GatewayConfig {
+    let address = "127.0.0.1:0".parse().unwrap();
+    GatewayConfig::new(address, coordinator.url(), "gateway".to_owned())
 }
 
 /// A gateway, stopped when this is dropped.
-pub struct Running {
+pub struct TestGateway {
     pub gateway: Option<Gateway>,
     pub address: SocketAddr,
-    pub stops: CancellationToken,
-    pub caller: Caller,
+    pub shutdown: CancellationToken,
+    pub caller: TestClient,
 }
 
-impl Running {
+impl TestGateway {
     pub async fn start(config: GatewayConfig) -> Self {
-        let stops = CancellationToken::new();
-        let gateway = gateway::start(config, stops.clone()).await.unwrap();
+        let shutdown = CancellationToken::new();
+        let gateway = gateway::start(config, shutdown.clone()).await.unwrap();
         Self {
             address: gateway.address,
-            caller: Caller::of(gateway.address),
+            caller: TestClient::new(gateway.address),
             gateway: Some(gateway),
-            stops,
+            shutdown,
         }
     }
 }
 
-impl Drop for Running {
+impl Drop for TestGateway {
     fn drop(&mut self) {
-        self.stops.cancel();
+        self.shutdown.cancel();
     }
 }
 
 /// An answer, read whole.
 #[derive(Debug)]
-pub struct Heard {
+pub struct TestResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Bytes,
 }
 
-impl Heard {
-    pub async fn of(answer: Response<Incoming>) -> Result<Self, String> {
-        let (head, body) = answer.into_parts();
+impl TestResponse {
+    pub async fn read(response: Response<Incoming>) -> Result<Self, String> {
+        let (head, body) = response.into_parts();
         let body = body.collect().await.map_err(|error| format!("{error:?}"))?;
         Ok(Self {
             status: head.status,
@@ -467,13 +471,13 @@ impl Heard {
 
 /// Somebody who keeps connections open, as every HTTP library does.
 #[derive(Clone)]
-pub struct Caller {
+pub struct TestClient {
     address: SocketAddr,
     http: Client<HttpConnector, Body>,
 }
 
-impl Caller {
-    pub fn of(address: SocketAddr) -> Self {
+impl TestClient {
+    pub fn new(address: SocketAddr) -> Self {
         let http = Client::builder(TokioExecutor::new()).build_http();
         Self { address, http }
     }
@@ -486,25 +490,25 @@ impl Caller {
         self.http.request(request).await
     }
 
-    pub async fn ask(&self, request: Request<Body>) -> Result<Heard, String> {
-        let answer = self.send(request).await;
-        Heard::of(answer.map_err(|error| format!("{error:?}"))?).await
+    pub async fn fetch(&self, request: Request<Body>) -> Result<TestResponse, String> {
+        let response = self.send(request).await;
+        TestResponse::read(response.map_err(|error| format!("{error:?}"))?).await
     }
 
     pub async fn is_healthy(&self) -> bool {
         let health = Request::get("/healthz").body(Body::empty()).unwrap();
-        self.ask(health)
+        self.fetch(health)
             .await
-            .is_ok_and(|heard| heard.status == StatusCode::OK)
+            .is_ok_and(|response| response.status == StatusCode::OK)
     }
 
-    pub async fn post(&self, path: &str, body: impl Into<Body>) -> Heard {
-        self.ask(post_to(path, body)).await.unwrap()
+    pub async fn post(&self, path: &str, body: impl Into<Body>) -> TestResponse {
+        self.fetch(post_to(path, body)).await.unwrap()
     }
 
-    pub async fn get(&self, path: &str) -> Heard {
+    pub async fn get(&self, path: &str) -> TestResponse {
         let request = Request::get(path).header(header::AUTHORIZATION, ANA);
-        self.ask(request.body(Body::empty()).unwrap())
+        self.fetch(request.body(Body::empty()).unwrap())
             .await
             .unwrap()
     }

@@ -28,11 +28,12 @@ pub use platform_spec::outputs::{
 };
 pub use platform_spec::provenance::{GitRevision, Provenance, RankFailure};
 pub use platform_spec::{
-    AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed, Overlap, RunPolicy,
-    ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
+    AllocationPeriod, Buddy, DisconnectSpec, Justification, NoteKind, OffPlatformTotal, Override,
+    RunSpec,
 };
 pub use platform_spec::{
-    Buddy, DisconnectSpec, Justification, NoteKind, OffPlatformTotal, Override, RunSpec, Spell,
+    AuditEntry, CronTrigger, DataSource, DataTrigger, LaunchOptions, Missed, Overlap, RunPolicy,
+    ServingPolicy, StepOptions, Triggers, Warning, WarningSignal,
 };
 pub use platform_spec::{CalendarEntry, CalendarKind, Repeat};
 pub use platform_spec::{
@@ -48,7 +49,7 @@ use serde::{Deserialize, Serialize};
 pub const ON_BEHALF_OF: &str = "platform-on-behalf-of";
 
 /// Header of a call that a coordinator has passed on: it is not passed on again.
-pub const PASSED_ON: &str = "platform-passed-on";
+pub const FORWARDED_HEADER: &str = "platform-passed-on";
 
 /// Header of every call of an agent: the random key in its data folder, which tells it from every other agent.
 pub const AGENT_KEY: &str = "platform-agent-key";

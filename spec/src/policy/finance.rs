@@ -71,6 +71,6 @@ dual_struct! {
 
 /// A price less a discount of at most 100 %, rounded down to a millionth.
 pub fn discounted_micro(price_micro: u64, percent: u32) -> u64 {
-    let kept = u64::from(100_u32.saturating_sub(percent));
-    price_micro / 100 * kept + price_micro % 100 * kept / 100
+    let remaining_percent = u64::from(100_u32.saturating_sub(percent));
+    price_micro / 100 * remaining_percent + price_micro % 100 * remaining_percent / 100
 }

@@ -61,7 +61,9 @@ impl FaultResponse {
 
     /// Reads [`Self::as_str`].
     pub fn parse(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.as_str() == text)
+        Self::ALL
+            .into_iter()
+            .find(|response| response.as_str() == text)
     }
 }
 
@@ -78,13 +80,13 @@ pub struct HealthPolicy {
 const FATAL_XIDS: [u32; 9] = [46, 48, 62, 64, 79, 95, 109, 119, 120];
 
 /// Those that a program brings about by itself, by the same catalogue: its own end tells of them.
-const PROGRAMS_XIDS: [u32; 6] = [13, 31, 43, 45, 68, 69];
+const APPLICATION_XIDS: [u32; 6] = [13, 31, 43, 45, 68, 69];
 
 impl Default for HealthPolicy {
     fn default() -> Self {
         use FaultResponse::{Avoid, Ignore, Notify, Quarantine};
         let fatal = FATAL_XIDS.map(|xid| (format!("xid-{xid}"), Quarantine));
-        let of_programs = PROGRAMS_XIDS.map(|xid| (format!("xid-{xid}"), Ignore));
+        let application = APPLICATION_XIDS.map(|xid| (format!("xid-{xid}"), Ignore));
         let others = [
             ("off-bus", Quarantine),
             ("remap-failed", Quarantine),
@@ -97,7 +99,7 @@ impl Default for HealthPolicy {
         ];
         let others = others.map(|(name, response)| (name.to_owned(), response));
         Self {
-            responses: fatal.into_iter().chain(of_programs).chain(others).collect(),
+            responses: fatal.into_iter().chain(application).chain(others).collect(),
         }
     }
 }
@@ -122,7 +124,7 @@ pub const FAULT_NAMES: [&str; 15] = [
 ];
 
 /// Whether a fault may be called so, or at least one where this is a `prefix*`.
-pub fn names_a_fault(pattern: &str) -> bool {
+pub fn matches_known_fault(pattern: &str) -> bool {
     let is_number = |text: &str| text.parse::<u32>().is_ok();
     match pattern.strip_suffix('*') {
         Some(prefix) => {
@@ -148,7 +150,7 @@ impl HealthPolicy {
     /// launches gets none, nor does a device that is silent, and a device that needs a reset is quarantined at least,
     /// unless its own line says otherwise.
     pub fn response(&self, fault: &Fault) -> FaultResponse {
-        let own = self.responses.get(&fault.name).copied();
+        let exact = self.responses.get(&fault.name).copied();
         let by_prefix = || {
             self.responses
                 .iter()
@@ -157,18 +159,18 @@ impl HealthPolicy {
                 .max_by_key(|(prefix, _)| prefix.len())
                 .map(|(_, response)| *response)
         };
-        let otherwise = match fault.name.as_str() {
+        let default = match fault.name.as_str() {
             FAILED_LAUNCHES | SILENT => FaultResponse::Avoid,
             _ => FaultResponse::Notify,
         };
-        let of_its_kind = || {
-            let least = match fault.needs_reset {
+        let fallback = || {
+            let minimum = match fault.needs_reset {
                 true => FaultResponse::Quarantine,
                 false => FaultResponse::Ignore,
             };
-            by_prefix().unwrap_or(otherwise).max(least)
+            by_prefix().unwrap_or(default).max(minimum)
         };
-        match own.unwrap_or_else(of_its_kind) {
+        match exact.unwrap_or_else(fallback) {
             FaultResponse::Quarantine if fault.device.is_none() => FaultResponse::Cordon,
             response => response,
         }
@@ -185,22 +187,22 @@ impl HealthPolicy {
     /// The same as a client sent it.
     pub(crate) fn from_wire(
         responses: BTreeMap<String, String>,
-        before: &Self,
+        current: &Self,
     ) -> Result<Self, InvalidValue> {
-        let mut unknown = responses.keys().filter(|fault| !names_a_fault(fault));
+        let mut unknown = responses.keys().filter(|fault| !matches_known_fault(fault));
         // What an earlier version took stays until somebody removes it.
-        if let Some(fault) = unknown.find(|fault| !before.responses.contains_key(*fault)) {
+        if let Some(fault) = unknown.find(|fault| !current.responses.contains_key(*fault)) {
             return Err(InvalidValue::new(format!("{fault:?} names no fault"))
                 .allowed(format!("{}, xid-N, or prefix*", FAULT_NAMES.join(", "))));
         }
-        let read = |(fault, response): (String, String)| match FaultResponse::parse(&response) {
+        let parse = |(fault, response): (String, String)| match FaultResponse::parse(&response) {
             Some(response) => Ok((fault, response)),
             None => Err(InvalidValue::new(format!(
                 "{response:?} is nothing that is done about {fault}"
             ))
             .allowed(FaultResponse::ALL.map(FaultResponse::as_str).join(", "))),
         };
-        let responses = responses.into_iter().map(read).collect::<Result<_, _>>()?;
+        let responses = responses.into_iter().map(parse).collect::<Result<_, _>>()?;
         Ok(Self { responses })
     }
 }

@@ -60,7 +60,7 @@ pub struct Justification {
 
 /// What is due of a run whose devices idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IdleStep {
+pub enum IdleAction {
     /// Its owner is to be warned.
     Warn,
     /// It is to be stopped.
@@ -85,14 +85,18 @@ impl IdlePolicy {
     }
 
     /// What is due by what was last seen, and by nothing that was not seen.
-    pub fn step(&self, idle: &Idleness, justification: Option<&Justification>) -> Option<IdleStep> {
+    pub fn due_action(
+        &self,
+        idle: &Idleness,
+        justification: Option<&Justification>,
+    ) -> Option<IdleAction> {
         let warn_us = self.warn_after_ms?.saturating_mul(1000);
         if idle.warned_us.is_none() {
             let due_us = idle.since_us.saturating_add(warn_us);
-            return (idle.seen_until_us >= due_us).then_some(IdleStep::Warn);
+            return (idle.seen_until_us >= due_us).then_some(IdleAction::Warn);
         }
         let stop_at_us = self.stop_at_us(idle, justification)?;
-        (idle.seen_until_us >= stop_at_us).then_some(IdleStep::Stop)
+        (idle.seen_until_us >= stop_at_us).then_some(IdleAction::Stop)
     }
 }
 
@@ -110,7 +114,7 @@ mod tests {
         }
     }
 
-    fn until(minutes: u64) -> Justification {
+    fn justified_until(minutes: u64) -> Justification {
         Justification {
             by: "user:ana".to_owned(),
             reason: "a demonstration".to_owned(),
@@ -120,53 +124,61 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_warned_then_stopped_and_never_stopped_without_its_notice() {
+    fn idle_run_stops_only_after_warning_and_notice_period() {
         let policy = IdlePolicy::default();
-        let justified = until(300);
+        let justified = justified_until(300);
         let table = [
             ("just begun", idle(29, None), None, None),
-            ("half an hour", idle(30, None), None, Some(IdleStep::Warn)),
+            ("half an hour", idle(30, None), None, Some(IdleAction::Warn)),
             (
                 "unwarned for hours",
                 idle(500, None),
                 None,
-                Some(IdleStep::Warn),
+                Some(IdleAction::Warn),
             ),
             ("warned", idle(119, Some(30)), None, None),
-            ("two hours", idle(120, Some(30)), None, Some(IdleStep::Stop)),
+            (
+                "two hours",
+                idle(120, Some(30)),
+                None,
+                Some(IdleAction::Stop),
+            ),
             ("warned late", idle(120, Some(100)), None, None),
             (
                 "its notice over",
                 idle(190, Some(100)),
                 None,
-                Some(IdleStep::Stop),
+                Some(IdleAction::Stop),
             ),
             ("justified", idle(120, Some(30)), Some(&justified), None),
             (
                 "no longer",
                 idle(300, Some(30)),
                 Some(&justified),
-                Some(IdleStep::Stop),
+                Some(IdleAction::Stop),
             ),
         ];
-        for (story, idle, justification, expected) in table {
-            assert_eq!(policy.step(&idle, justification), expected, "{story}");
+        for (case, idle, justification, expected) in table {
+            assert_eq!(policy.due_action(&idle, justification), expected, "{case}");
         }
     }
 
     #[test]
-    fn a_policy_that_stops_nobody_only_warns_and_one_without_a_warning_does_nothing() {
+    fn unset_thresholds_disable_stopping_and_warning() {
         let warns = IdlePolicy {
             stop_after_ms: None,
             ..IdlePolicy::default()
         };
-        assert_eq!(warns.step(&idle(30, None), None), Some(IdleStep::Warn));
-        assert_eq!(warns.step(&idle(9_999, Some(30)), None), None);
+        assert_eq!(
+            warns.due_action(&idle(30, None), None),
+            Some(IdleAction::Warn)
+        );
+        assert_eq!(warns.due_action(&idle(9_999, Some(30)), None), None);
         let off = IdlePolicy {
             warn_after_ms: None,
             ..IdlePolicy::default()
         };
-        assert_eq!(off.step(&idle(9_999, None), None), None);
-        assert_eq!(off.step(&idle(9_999, Some(30)), None), None);
+        assert_eq!(off.due_action(&idle(9_999, None), None), None);
+        assert_eq!(off.due_action(&idle(9_999, Some(30)), None), None);
     }
 }

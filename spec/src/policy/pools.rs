@@ -38,7 +38,7 @@ impl PoolOrder {
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .find(|(_, written)| *written == text)
+            .find(|(_, name)| *name == text)
             .map(|(order, _)| order)
     }
 }

@@ -52,7 +52,7 @@ fn yes() -> bool {
 
 impl PriorityClass {
     /// A class that is open to all, and whose runs may stop lower ones of their tenant.
-    pub fn open(priority: i32) -> Self {
+    pub fn unrestricted(priority: i32) -> Self {
         Self {
             priority,
             role: None,
@@ -66,12 +66,12 @@ impl PriorityClass {
     pub fn standard() -> BTreeMap<String, Self> {
         let urgent = Self {
             role: Some(Role::TenantAdmin),
-            ..Self::open(PRIORITY_BOUND)
+            ..Self::unrestricted(PRIORITY_BOUND)
         };
         [
-            ("low", Self::open(-50)),
-            ("normal", Self::open(0)),
-            ("high", Self::open(50)),
+            ("low", Self::unrestricted(-50)),
+            ("normal", Self::unrestricted(0)),
+            ("high", Self::unrestricted(50)),
             ("urgent", urgent),
         ]
         .map(|(name, class)| (name.to_owned(), class))

@@ -29,7 +29,7 @@ impl RetryPolicy {
         let doublings = failures.saturating_sub(1);
         2_u64
             .checked_pow(doublings)
-            .and_then(|times| self.first_wait_ms.checked_mul(times))
+            .and_then(|factor| self.first_wait_ms.checked_mul(factor))
             .unwrap_or(if self.first_wait_ms == 0 { 0 } else { u64::MAX })
             .min(self.longest_wait_ms)
     }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_wait_doubles_with_each_failure_up_to_the_longest() {
+    fn retry_delay_doubles_up_to_maximum() {
         let policy = RetryPolicy::default();
         for (failures, wait_ms) in [
             (1, 5_000),
@@ -53,10 +53,10 @@ mod tests {
         ] {
             assert_eq!(policy.wait_ms(failures), wait_ms, "{failures} failures");
         }
-        let at_once = RetryPolicy {
+        let immediate = RetryPolicy {
             first_wait_ms: 0,
             ..policy
         };
-        assert_eq!((at_once.wait_ms(1), at_once.wait_ms(100)), (0, 0));
+        assert_eq!((immediate.wait_ms(1), immediate.wait_ms(100)), (0, 0));
     }
 }

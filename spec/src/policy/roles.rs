@@ -52,15 +52,15 @@ impl Role {
     }
 
     /// Whether a user with this role may do what wants `needed`. Whoever is no user may do nothing of users'.
-    pub fn includes(self, needed: Self) -> bool {
-        if !self.is_a_users() || !needed.is_a_users() {
-            return self == needed;
+    pub fn includes(self, required: Self) -> bool {
+        if !self.is_user_role() || !required.is_user_role() {
+            return self == required;
         }
-        self >= needed
+        self >= required
     }
 
     /// Whether people have it.
-    pub fn is_a_users(self) -> bool {
+    pub fn is_user_role(self) -> bool {
         !matches!(self, Self::Agent | Self::Gateway | Self::Invitation)
     }
 
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_include_the_ones_below_and_agents_stand_apart() {
+    fn only_user_roles_include_lower_roles() {
         assert!(Role::PlatformAdmin.includes(Role::Viewer));
         assert!(Role::Member.includes(Role::Member));
         assert!(!Role::Viewer.includes(Role::Member));

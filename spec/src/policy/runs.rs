@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-const LONGEST_TIME_LIMIT_MS: u64 = 365 * 24 * 3_600 * 1000;
+const MAX_TIME_LIMIT_MS: u64 = 365 * 24 * 3_600 * 1000;
 
 /// Defaults of runs and of new projects. Deployments have their own.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -42,14 +42,18 @@ impl RunPolicy {
     ///
     /// What was given, and what is allowed.
     pub fn check(&self) -> Result<(), (String, String)> {
-        if let Some(place) = self.templates.as_ref().filter(|place| !is_place(place)) {
+        if let Some(location) = self
+            .templates
+            .as_ref()
+            .filter(|location| !is_template_location(location))
+        {
             return Err((
-                format!("{place:?} is no place of templates"),
+                format!("{location:?} is no place of templates"),
                 "an absolute path, or URL#COMMIT with https, ssh or file and all 40 digits of the commit".to_owned(),
             ));
         }
         match self.time_limit_ms {
-            Some(limit_ms) if !(1..=LONGEST_TIME_LIMIT_MS).contains(&limit_ms) => Err((
+            Some(limit_ms) if !(1..=MAX_TIME_LIMIT_MS).contains(&limit_ms) => Err((
                 format!("a time limit of {limit_ms} ms for all runs is out of range"),
                 "more than 0 s, up to 365 d, or none".to_owned(),
             )),
@@ -59,16 +63,16 @@ impl RunPolicy {
 }
 
 /// Whether templates may be there. Only a whole commit says what is read for good.
-fn is_place(place: &str) -> bool {
-    let Some((url, commit)) = place.rsplit_once('#') else {
-        return place.starts_with('/');
+fn is_template_location(location: &str) -> bool {
+    let Some((url, commit)) = location.rsplit_once('#') else {
+        return location.starts_with('/');
     };
-    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    let is_hex_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     ["https://", "ssh://", "file://"]
         .iter()
         .any(|scheme| url.starts_with(scheme))
         && commit.len() == 40
-        && commit.bytes().all(is_digit)
+        && commit.bytes().all(is_hex_digit)
 }
 
 #[cfg(test)]
@@ -76,9 +80,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn templates_are_in_a_folder_or_in_a_whole_commit() {
+    fn template_location_requires_absolute_path_or_full_commit() {
         let commit = "0123456789abcdef0123456789abcdef01234567";
-        for (place, is_one) in [
+        for (location, is_valid) in [
             ("/srv/templates".to_owned(), true),
             (format!("https://git.example/templates.git#{commit}"), true),
             ("https://git.example/templates.git#main".to_owned(), false),
@@ -86,10 +90,10 @@ mod tests {
             ("templates".to_owned(), false),
         ] {
             let policy = RunPolicy {
-                templates: Some(place),
+                templates: Some(location),
                 ..RunPolicy::default()
             };
-            assert_eq!(policy.check().is_ok(), is_one, "{policy:?}");
+            assert_eq!(policy.check().is_ok(), is_valid, "{policy:?}");
         }
     }
 }

@@ -5,8 +5,8 @@
 use crate::dual::dual_struct;
 use crate::images::check_image;
 use crate::{
-    FinancePolicy, HealthPolicy, IdlePolicy, InvalidValue, MemberDemand, PriorityClass,
-    PriorityClassView, RetryPolicy, RunPolicy, ScheduledPrice, ScheduledPriceView, ServingPolicy,
+    FinancePolicy, HealthPolicy, IdlePolicy, InvalidValue, PriorityClass, PriorityClassView,
+    RankDemand, RetryPolicy, RunPolicy, ScheduledPrice, ScheduledPriceView, ServingPolicy,
     SignOnPolicy, WHOLE_DEVICE_MILLI, WorkloadSpec, Zone, discounted_micro,
 };
 use schemars::JsonSchema;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// What a new platform keeps of each shared device's memory. Drivers of an H100 report up to 551 MiB as
 /// `reserved` (`nvidia-smi -q -d MEMORY`), and each process has a CUDA context of about 3 MiB for each of
 /// its 132 multiprocessors: with two runs on it that is 1,343 MiB, here rounded up. Smaller devices take less.
-const FIRST_GPU_MEMORY_RESERVE_MIB: u64 = 1536;
+const DEFAULT_GPU_MEMORY_RESERVE_MIB: u64 = 1536;
 
 dual_struct! {
     /// The rules of the platform: cost tags, limits, prices, preemption and serving. A change replaces the whole policy, so
@@ -267,7 +267,7 @@ impl Default for Policy {
             tag_mode: TagMode::Enforce,
             gpu_memory_caps_mib: BTreeMap::new(),
             gpu_memory_cap_sums_mib: BTreeMap::new(),
-            gpu_memory_reserve_mib: FIRST_GPU_MEMORY_RESERVE_MIB,
+            gpu_memory_reserve_mib: DEFAULT_GPU_MEMORY_RESERVE_MIB,
             // List prices of on-demand cloud GPUs, so that a first cost report has an order of
             // magnitude that finance recognises; every platform sets its own.
             gpu_hour_price_micro: BTreeMap::from([
@@ -327,10 +327,10 @@ impl Policy {
 
     /// The demand of each member of a resolved spec, under the caps and the reserve in force now: a
     /// device that joined, or a cap that was lowered, after the run was admitted gives it no more (I13).
-    pub fn demand(&self, spec: &WorkloadSpec) -> MemberDemand {
+    pub fn demand(&self, spec: &WorkloadSpec) -> RankDemand {
         let demand = spec.demand();
         let is_shared = demand.share_milli < WHOLE_DEVICE_MILLI;
-        MemberDemand {
+        RankDemand {
             gpu_memory_reserve_mib: if is_shared {
                 self.gpu_memory_reserve_mib
             } else {
@@ -370,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_pattern_caps_a_model() {
+    fn memory_cap_uses_longest_matching_pattern() {
         let policy = Policy {
             gpu_memory_caps_mib: BTreeMap::from([
                 ("bert*".to_owned(), 20_000),
@@ -386,8 +386,8 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_without_a_default_image_is_stored_as_it_was_before_there_was_one() {
-        let is_named = |stored: &[u8]| {
+    fn unset_default_image_is_not_serialized() {
+        let has_field = |stored: &[u8]| {
             let name = b"default_image";
             stored.windows(name.len()).any(|part| part == name)
         };
@@ -395,7 +395,7 @@ mod tests {
         for image in [None, Some("python:3.12".to_owned())] {
             policy.default_image = image;
             let stored = rmp_serde::to_vec_named(&policy).unwrap();
-            assert_eq!(is_named(&stored), policy.default_image.is_some());
+            assert_eq!(has_field(&stored), policy.default_image.is_some());
             assert_eq!(rmp_serde::from_slice::<Policy>(&stored).unwrap(), policy);
         }
     }

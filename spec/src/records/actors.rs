@@ -23,13 +23,13 @@ pub fn tenant_of(actor: &str) -> Option<TenantName> {
 }
 
 /// Whether an actor says of which tenant it is.
-pub fn names_tenant(actor: &str) -> bool {
+pub fn has_tenant(actor: &str) -> bool {
     actor.contains('@')
 }
 
 /// Whether two actors may be one: where either does not say its tenant, their names decide.
-pub fn may_be_one(a: &str, b: &str) -> bool {
-    if names_tenant(a) && names_tenant(b) {
+pub fn may_be_same_actor(a: &str, b: &str) -> bool {
+    if has_tenant(a) && has_tenant(b) {
         a == b
     } else {
         without_tenant(a) == without_tenant(b)
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_of_one_name_are_told_apart_where_both_say_their_tenant() {
+    fn actors_compare_tenants_only_when_both_have_one() {
         let actor = |tenant: &str| {
             let user = UserName::new("ana").expect("a name");
             user_actor(&user, &TenantName::new(tenant).expect("a name"))
@@ -49,7 +49,7 @@ mod tests {
         assert_eq!(actor("nlp"), "user:ana@nlp");
         assert_eq!(tenant_of(&actor("nlp")), TenantName::new("nlp").ok());
         assert_eq!(tenant_of("user:ana"), None);
-        for (a, b, is_one) in [
+        for (a, b, is_same) in [
             ("user:ana@nlp", "user:ana@nlp", true),
             ("user:ana@nlp", "user:ana@vision", false),
             ("user:ana@nlp", "user:ana", true),
@@ -58,8 +58,8 @@ mod tests {
             ("user:ana@nlp", "user:bob", false),
             ("agent:node-1", "agent:node-1", true),
         ] {
-            assert_eq!(may_be_one(a, b), is_one, "{a} {b}");
-            assert_eq!(may_be_one(b, a), is_one, "{b} {a}");
+            assert_eq!(may_be_same_actor(a, b), is_same, "{a} {b}");
+            assert_eq!(may_be_same_actor(b, a), is_same, "{b} {a}");
         }
     }
 }

@@ -32,7 +32,7 @@ pub enum Verdict {
         /// For which attempt.
         attempt: u32,
         /// By rank.
-        members: Vec<GrantedMember>,
+        members: Vec<GrantedRank>,
         /// Digest of the whole plan.
         plan: String,
     },
@@ -67,7 +67,7 @@ pub enum Verdict {
 
 /// Where a member went.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GrantedMember {
+pub struct GrantedRank {
     /// Node.
     pub node: NodeName,
     /// Devices.

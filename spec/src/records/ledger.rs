@@ -129,11 +129,11 @@ impl LedgerRow {
     /// The part of its cost that falls within a window. What is rounded away at the end of one window counts in the next,
     /// so days and months add up to [`Self::cost_micro`].
     pub fn cost_within_micro(&self, since_us: u64, until_us: u64) -> u64 {
-        let until = |at_us: u64| {
-            let held = gpu_milli_us(self.share_milli, self.start_us, at_us.min(self.end_us));
-            cost_micro(held, self.price_per_gpu_hour_micro)
+        let cost_until = |at_us: u64| {
+            let usage = gpu_milli_us(self.share_milli, self.start_us, at_us.min(self.end_us));
+            cost_micro(usage, self.price_per_gpu_hour_micro)
         };
-        until(until_us).saturating_sub(until(since_us))
+        cost_until(until_us).saturating_sub(cost_until(since_us))
     }
 
     /// The part of it within a window, if any.

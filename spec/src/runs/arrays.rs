@@ -11,20 +11,20 @@ use std::str::FromStr;
 
 /// A run's part in an array.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Element {
+pub struct ArrayElement {
     /// The array.
     pub array: ArrayId,
     /// Its index, as asked for.
     pub index: u32,
     /// What a sweep gives it, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub parameters: BTreeMap<String, Parameter>,
+    pub parameters: BTreeMap<String, SweepParameter>,
 }
 
 /// One value of a sweep. A number is kept as it is written: it is told on and never reckoned with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Parameter {
+pub enum SweepParameter {
     /// Words.
     Text(String),
     /// A number as JSON writes it.
@@ -33,7 +33,7 @@ pub enum Parameter {
     Flag(bool),
 }
 
-impl Parameter {
+impl SweepParameter {
     /// As it stands in a command.
     pub fn as_str(&self) -> &str {
         match self {
@@ -53,7 +53,7 @@ pub struct ArrayRequest {
     pub most_alive: Option<u32>,
     /// What a sweep gives each element; empty: no sweep.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub parameters: Vec<BTreeMap<String, Parameter>>,
+    pub parameters: Vec<BTreeMap<String, SweepParameter>>,
 }
 
 /// Indexes from the first to the last, both included, so far apart.
@@ -102,7 +102,7 @@ impl FromStr for ArrayRequest {
 
     /// Reads `0-99`, `0-99%8`, `1,3,7` and `0-10:2`. Whether that makes sense is admission's to say.
     fn from_str(text: &str) -> Result<Self, InvalidName> {
-        read(text).ok_or_else(|| InvalidName {
+        parse_array_request(text).ok_or_else(|| InvalidName {
             kind: "array",
             given: text.to_owned(),
             allowed: "indexes, and how many at once: 0-99, 0-99%8, 1,3,7 or 0-10:2",
@@ -110,12 +110,12 @@ impl FromStr for ArrayRequest {
     }
 }
 
-fn read(text: &str) -> Option<ArrayRequest> {
+fn parse_array_request(text: &str) -> Option<ArrayRequest> {
     let (indexes, most_alive) = match text.split_once('%') {
-        Some((indexes, most)) => (indexes, Some(number(most)?)),
+        Some((indexes, limit)) => (indexes, Some(parse_number(limit)?)),
         None => (text, None),
     };
-    let indexes = indexes.split(',').map(range).collect::<Option<_>>()?;
+    let indexes = indexes.split(',').map(parse_range).collect::<Option<_>>()?;
     Some(ArrayRequest {
         indexes,
         most_alive,
@@ -123,19 +123,19 @@ fn read(text: &str) -> Option<ArrayRequest> {
     })
 }
 
-fn range(text: &str) -> Option<IndexRange> {
+fn parse_range(text: &str) -> Option<IndexRange> {
     let (span, step) = match text.split_once(':') {
-        Some((span, step)) => (span, number(step)?),
+        Some((span, step)) => (span, parse_number(step)?),
         None => (text, 1),
     };
     let (first, last) = match span.split_once('-') {
-        Some((first, last)) => (number(first)?, number(last)?),
-        None => (number(span)?, number(span)?),
+        Some((first, last)) => (parse_number(first)?, parse_number(last)?),
+        None => (parse_number(span)?, parse_number(span)?),
     };
     Some(IndexRange { first, last, step })
 }
 
-fn number(text: &str) -> Option<u32> {
+fn parse_number(text: &str) -> Option<u32> {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     digits.then(|| text.parse().ok()).flatten()
 }
@@ -143,39 +143,41 @@ fn number(text: &str) -> Option<u32> {
 impl WorkloadSpec {
     /// The command of one element: `{name}` stands for the parameter of that name. What names no
     /// parameter stays as it is, for braces are common in arguments.
-    pub fn command_of(&self, element: Option<&Element>) -> Vec<String> {
+    pub fn command_of(&self, element: Option<&ArrayElement>) -> Vec<String> {
         let Some(element) = element.filter(|element| !element.parameters.is_empty()) else {
             return self.command.clone();
         };
         self.command
             .iter()
-            .map(|argument| Pieces::of(argument, &element.parameters).collect())
+            .map(|argument| ExpandedSegments::new(argument, &element.parameters).collect())
             .collect()
     }
 
     /// Bytes of the command once these parameters are filled in, without making it.
-    pub fn command_bytes_with(&self, parameters: &BTreeMap<String, Parameter>) -> usize {
+    pub fn command_bytes_with(&self, parameters: &BTreeMap<String, SweepParameter>) -> usize {
         self.command
             .iter()
-            .flat_map(|argument| Pieces::of(argument, parameters))
-            .fold(0, |bytes: usize, piece| bytes.saturating_add(piece.len()))
+            .flat_map(|argument| ExpandedSegments::new(argument, parameters))
+            .fold(0, |bytes: usize, segment| {
+                bytes.saturating_add(segment.len())
+            })
     }
 }
 
 /// An argument in pieces, left to right and once, so that what a value holds is never taken for a
 /// placeholder.
-struct Pieces<'a> {
+struct ExpandedSegments<'a> {
     rest: &'a str,
-    parameters: &'a BTreeMap<String, Parameter>,
+    parameters: &'a BTreeMap<String, SweepParameter>,
 }
 
-impl<'a> Pieces<'a> {
-    fn of(rest: &'a str, parameters: &'a BTreeMap<String, Parameter>) -> Self {
+impl<'a> ExpandedSegments<'a> {
+    fn new(rest: &'a str, parameters: &'a BTreeMap<String, SweepParameter>) -> Self {
         Self { rest, parameters }
     }
 }
 
-impl<'a> Iterator for Pieces<'a> {
+impl<'a> Iterator for ExpandedSegments<'a> {
     type Item = &'a str;
 
     fn next(&mut self) -> Option<&'a str> {
@@ -191,9 +193,9 @@ impl<'a> Iterator for Pieces<'a> {
         let end = self.rest[from..]
             .find('{')
             .map_or(self.rest.len(), |open| from + open);
-        let (piece, rest) = self.rest.split_at(end);
+        let (segment, rest) = self.rest.split_at(end);
         self.rest = rest;
-        (!piece.is_empty()).then_some(piece)
+        (!segment.is_empty()).then_some(segment)
     }
 }
 
@@ -202,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arrays_are_read_as_people_write_them() {
+    fn parses_array_syntax() {
         for (text, indexes, most_alive) in [
             ("0-3", vec![0, 1, 2, 3], None),
             ("0-3%2", vec![0, 1, 2, 3], Some(2)),
@@ -212,9 +214,13 @@ mod tests {
             ("5", vec![5], None),
         ] {
             let request: ArrayRequest = text.parse().expect("an array");
-            let read: Vec<u32> = request.indexes.iter().flat_map(|r| r.indexes()).collect();
+            let parsed: Vec<u32> = request.indexes.iter().flat_map(|r| r.indexes()).collect();
             let count: u64 = request.indexes.iter().map(|range| range.len()).sum();
-            assert_eq!((read, request.most_alive), (indexes, most_alive), "{text}");
+            assert_eq!(
+                (parsed, request.most_alive),
+                (indexes, most_alive),
+                "{text}"
+            );
             assert_eq!(
                 count,
                 request.indexes.iter().flat_map(|r| r.indexes()).count() as u64
@@ -241,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_knows_its_length_without_counting() {
+    fn range_length_handles_edge_cases() {
         let range = |first, last, step| IndexRange { first, last, step };
         assert_eq!(range(0, u32::MAX, 1).len(), 1 << 32);
         assert_eq!(range(5, 3, 1).len(), 0);
@@ -250,13 +256,13 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_filled_in_once_and_other_braces_are_left_alone() {
+    fn substitutes_parameters_once_and_preserves_other_braces() {
         let parameters = BTreeMap::from([
-            ("lr".to_owned(), Parameter::Number("0.1".to_owned())),
-            ("name".to_owned(), Parameter::Text("{lr}".to_owned())),
-            ("fast".to_owned(), Parameter::Flag(true)),
+            ("lr".to_owned(), SweepParameter::Number("0.1".to_owned())),
+            ("name".to_owned(), SweepParameter::Text("{lr}".to_owned())),
+            ("fast".to_owned(), SweepParameter::Flag(true)),
         ]);
-        for (argument, filled) in [
+        for (argument, expanded) in [
             ("--lr={lr}", "--lr=0.1"),
             ("{name}-{fast}", "{lr}-true"),
             (r#"{"lr": {lr}, "x": {}}"#, r#"{"lr": 0.1, "x": {}}"#),
@@ -264,8 +270,8 @@ mod tests {
             ("{unknown} {", "{unknown} {"),
             ("é{lr}é", "é0.1é"),
         ] {
-            let pieces = Pieces::of(argument, &parameters);
-            assert_eq!(pieces.collect::<String>(), filled);
+            let segments = ExpandedSegments::new(argument, &parameters);
+            assert_eq!(segments.collect::<String>(), expanded);
         }
     }
 }

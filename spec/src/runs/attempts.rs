@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Where a member is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum MemberPhase {
+pub enum RankPhase {
     /// Granted, not yet heard of.
     Assigned,
     /// The node fetches and installs.
@@ -20,7 +20,7 @@ pub enum MemberPhase {
 /// A time in which a run held devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "HistorySpell")]
-pub struct Spell {
+pub struct AllocationPeriod {
     /// When it got the devices.
     pub placed_us: u64,
     /// When it released the last of them. Absent: it still holds them.

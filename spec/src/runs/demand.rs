@@ -13,7 +13,7 @@ pub struct Grant {
 
 /// What one member needs of one node, read off a resolved spec.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MemberDemand {
+pub struct RankDemand {
     /// Devices.
     pub devices: u32,
     /// Thousandths of each device.
@@ -39,36 +39,39 @@ pub struct MemberDemand {
 }
 
 /// Whether `asked` names this device model: itself, or as `A100` its family, whatever their memory.
-pub fn is_of_model(device_model: &str, asked: &str) -> bool {
+pub fn matches_gpu_model(device_model: &str, requested: &str) -> bool {
     device_model
-        .get(..asked.len())
-        .is_some_and(|start| start.eq_ignore_ascii_case(asked))
-        && matches!(device_model.as_bytes().get(asked.len()), None | Some(b'-'))
+        .get(..requested.len())
+        .is_some_and(|start| start.eq_ignore_ascii_case(requested))
+        && matches!(
+            device_model.as_bytes().get(requested.len()),
+            None | Some(b'-')
+        )
 }
 
-impl MemberDemand {
+impl RankDemand {
     /// Memory this demand takes of a device with `device_memory_mib`: what was asked, else the
     /// share's proportion of what is given out, and never more than the policy lets its model have.
     pub fn memory_on(&self, device_memory_mib: u64) -> u64 {
-        let given_out_mib = self.memory_given_out(device_memory_mib);
+        let allocatable_mib = self.allocatable_memory(device_memory_mib);
         // In two parts, so that no product overflows.
         let (share, whole) = (
             u64::from(self.share_milli),
             u64::from(crate::WHOLE_DEVICE_MILLI),
         );
-        let proportion = (given_out_mib / whole)
+        let proportion = (allocatable_mib / whole)
             .saturating_mul(share)
-            .saturating_add(given_out_mib % whole * share / whole);
+            .saturating_add(allocatable_mib % whole * share / whole);
         // A device that the driver's reserve fills has nothing to share: not even a share of nothing.
-        let least_mib = u64::from(self.gpu_memory_reserve_mib > 0);
+        let min_mib = u64::from(self.gpu_memory_reserve_mib > 0);
         self.gpu_memory_mib
-            .unwrap_or(proportion.max(least_mib))
+            .unwrap_or(proportion.max(min_mib))
             .min(self.gpu_memory_ceiling_mib.unwrap_or(u64::MAX))
     }
 
     /// How much of such a device's memory is given out to this demand and to all who hold the device with
     /// it: all of it to who has the whole device, else what the driver's reserve leaves.
-    pub fn memory_given_out(&self, device_memory_mib: u64) -> u64 {
+    pub fn allocatable_memory(&self, device_memory_mib: u64) -> u64 {
         device_memory_mib.saturating_sub(self.gpu_memory_reserve_mib)
     }
 
@@ -84,7 +87,7 @@ impl MemberDemand {
     pub fn accepts(&self, device_model: &str) -> bool {
         self.gpu_model
             .as_deref()
-            .is_none_or(|asked| is_of_model(device_model, asked))
+            .is_none_or(|requested| matches_gpu_model(device_model, requested))
             && self
                 .only_model
                 .as_deref()
@@ -92,7 +95,7 @@ impl MemberDemand {
     }
 
     /// The same on devices of one model alone.
-    pub fn narrowed(&self, model: &str) -> Self {
+    pub fn restricted_to_model(&self, model: &str) -> Self {
         Self {
             only_model: Some(model.to_owned()),
             ..self.clone()

@@ -23,12 +23,12 @@ pub struct Dependency {
     /// What goes before.
     pub before: Submission,
     /// How it must have ended.
-    pub condition: Condition,
+    pub condition: DependencyCondition,
 }
 
 /// How a run or an array must have ended for what follows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
+pub enum DependencyCondition {
     /// With success, of every element; once that cannot be any more, what follows ends too.
     Ok,
     /// However it ended.
@@ -47,8 +47,8 @@ impl fmt::Display for Submission {
 impl fmt::Display for Dependency {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let condition = match self.condition {
-            Condition::Ok => "ok",
-            Condition::Any => "any",
+            DependencyCondition::Ok => "ok",
+            DependencyCondition::Any => "any",
         };
         write!(formatter, "{}:{condition}", self.before)
     }
@@ -57,21 +57,21 @@ impl fmt::Display for Dependency {
 impl FromStr for Dependency {
     type Err = InvalidName;
 
-    /// Reads `RUN`, `RUN:ok` or `RUN:any`, and the same of an array; without a word it is `ok`.
+    /// Reads `RUN_KEY`, `RUN:ok` or `RUN:any`, and the same of an array; without a word it is `ok`.
     fn from_str(text: &str) -> Result<Self, InvalidName> {
-        let (before, condition) = match text.split_once(':') {
-            None => (text, Some(Condition::Ok)),
-            Some((before, "ok")) => (before, Some(Condition::Ok)),
-            Some((before, "any")) => (before, Some(Condition::Any)),
-            Some((before, _)) => (before, None),
+        let (upstream, condition) = match text.split_once(':') {
+            None => (text, Some(DependencyCondition::Ok)),
+            Some((upstream, "ok")) => (upstream, Some(DependencyCondition::Ok)),
+            Some((upstream, "any")) => (upstream, Some(DependencyCondition::Any)),
+            Some((upstream, _)) => (upstream, None),
         };
-        let run = || before.parse().map(Submission::Run);
-        let array = |_| before.parse().map(Submission::Array);
+        let run = || upstream.parse().map(Submission::Run);
+        let array = |_| upstream.parse().map(Submission::Array);
         run()
             .or_else(array)
             .ok()
             .zip(condition)
-            .map(|(before, condition)| Self { before, condition })
+            .map(|(upstream, condition)| Self { before: upstream, condition })
             .ok_or_else(|| InvalidName {
                 kind: "dependency",
                 given: text.to_owned(),
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dependencies_read_back_what_they_print_and_success_is_meant_where_nothing_is_said() {
+    fn dependency_round_trips_and_defaults_to_ok() {
         for (text, printed) in [
             ("run-17", "run-17:ok"),
             ("run-17:ok", "run-17:ok"),

@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 /// What a waiting run waits for, when it is expected to start, and what would make it start now.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "OutlookView")]
-#[serde(remote = "Outlook")]
-pub struct Outlook {
+#[serde(remote = "StartEstimate")]
+pub struct StartEstimate {
     /// Its position in the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<Position>,
     /// Some of the runs that hold what it needs, first those that end first.
     #[serde(default)]
-    pub holders: Vec<Holder>,
+    pub holders: Vec<BlockingRun>,
     /// Number of further runs that hold what it needs.
     #[serde(default)]
     pub more_holders: u64,
     /// Runs that will be stopped for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gives_way: Option<GivesWay>,
+    pub gives_way: Option<PlannedPreemption>,
     /// When it is expected to start. Absent: not enough is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start: Option<Estimate>,
+    pub start: Option<StartInterval>,
     /// Whether the scheduler starts it next.
     #[serde(default)]
     pub starts_now: bool,
@@ -30,7 +30,7 @@ pub struct Outlook {
     #[serde(default)]
     pub changes: Vec<Change>,
 }
-crate::serialize_both_names!(Outlook: gives_way as "preempts");
+crate::serialize_both_names!(StartEstimate: gives_way as "preempts");
 
 /// Position of a run: the order of the tenants in the pool, and its place among the runs of its tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -52,7 +52,7 @@ pub struct Position {
 /// A run that holds devices for which another one waits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "HolderView")]
-pub struct Holder {
+pub struct BlockingRun {
     /// Id of the run.
     pub run: String,
     /// Tenant of the run.
@@ -73,7 +73,7 @@ pub struct Holder {
 /// Runs that will be stopped for a waiting one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "GivesWayView")]
-pub struct GivesWay {
+pub struct PlannedPreemption {
     /// Ids of the runs.
     pub runs: Vec<String>,
     /// When they may be stopped at the earliest.
@@ -98,16 +98,16 @@ crate::serialize_both_names!(Change: gives_way as "preempts");
 /// Estimated start of a run. Four of five runs are expected to start within the interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "StartView")]
-pub struct Estimate {
+pub struct StartInterval {
     /// Start if the runs before it end early: one in ten similar runs took no longer.
     pub earliest_us: u64,
     /// Start if the runs before it end late: nine in ten similar runs took no longer, or their time limits end them.
     pub latest_us: u64,
 }
 
-impl Estimate {
+impl StartInterval {
     /// Whether a start at this time is as estimated.
-    pub fn holds(&self, start_us: u64) -> bool {
+    pub fn contains(&self, start_us: u64) -> bool {
         (self.earliest_us..=self.latest_us).contains(&start_us)
     }
 }

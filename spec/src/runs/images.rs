@@ -6,10 +6,10 @@ use crate::InvalidValue;
 /// What a name looks like, for whoever wrote another.
 pub const EXAMPLE: &str = "registry.example/team/image:tag, or one with @sha256:…";
 
-const LONGEST_REPOSITORY: usize = 255;
-const LONGEST_TAG: usize = 128;
+const MAX_REPOSITORY_BYTES: usize = 255;
+const MAX_TAG_BYTES: usize = 128;
 /// Hexadecimal digits of a digest; sha256 has the least of all that are in use.
-const SHORTEST_DIGEST: usize = 64;
+const MIN_DIGEST_DIGITS: usize = 64;
 
 /// A name in its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +34,9 @@ impl<'a> ImageName<'a> {
             Some((repository, tag)) if !tag.contains('/') => (repository, Some(tag)),
             _ => (name, None),
         };
-        let is_name =
+        let is_valid =
             is_repository(repository) && tag.is_none_or(is_tag) && digest.is_none_or(is_digest);
-        is_name.then_some(Self {
+        is_valid.then_some(Self {
             repository,
             tag,
             digest,
@@ -45,18 +45,18 @@ impl<'a> ImageName<'a> {
 
     /// Where it is pulled from; none: where the engine is told to look for names without one.
     pub fn registry(&self) -> Option<&'a str> {
-        registry_of(self.repository).map(|(registry, _)| registry)
+        split_registry(self.repository).map(|(registry, _)| registry)
     }
 }
 
-fn registry_of(repository: &str) -> Option<(&str, &str)> {
+fn split_registry(repository: &str) -> Option<(&str, &str)> {
     let parts = repository.split_once('/');
     parts.filter(|(registry, _)| is_registry(registry))
 }
 
 fn is_repository(text: &str) -> bool {
-    let path = registry_of(text).map_or(text, |(_, path)| path);
-    text.len() <= LONGEST_REPOSITORY && path.split('/').all(is_component)
+    let path = split_registry(text).map_or(text, |(_, path)| path);
+    text.len() <= MAX_REPOSITORY_BYTES && path.split('/').all(is_component)
 }
 
 /// A host, told from the first folder of a path by its dot, its port or its name.
@@ -81,18 +81,18 @@ fn is_registry(text: &str) -> bool {
 
 /// Small letters and digits, with single separators between them.
 fn is_component(text: &str) -> bool {
-    let is_letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_alphanumeric = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let is_separator = |between: &str| {
         matches!(between, "" | "." | "_" | "__") || between.trim_matches('-').is_empty()
     };
-    text.starts_with(is_letter)
-        && text.ends_with(is_letter)
-        && text.split(is_letter).all(is_separator)
+    text.starts_with(is_alphanumeric)
+        && text.ends_with(is_alphanumeric)
+        && text.split(is_alphanumeric).all(is_separator)
 }
 
 fn is_tag(text: &str) -> bool {
     let is_word = |letter: u8| letter.is_ascii_alphanumeric() || letter == b'_';
-    text.len() <= LONGEST_TAG
+    text.len() <= MAX_TAG_BYTES
         && text.bytes().next().is_some_and(is_word)
         && text
             .bytes()
@@ -108,7 +108,7 @@ fn is_digest(text: &str) -> bool {
             .bytes()
             .all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit());
     is_algorithm
-        && digits.len() >= SHORTEST_DIGEST
+        && digits.len() >= MIN_DIGEST_DIGITS
         && digits
             .bytes()
             .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_read_in_its_parts() {
+    fn parses_repository_tag_and_digest() {
         let digest = format!("sha256:{}", "0f".repeat(32));
         let table = [
             ("python".to_owned(), ("python", None, None)),
@@ -168,8 +168,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_none() {
-        let long = "a".repeat(LONGEST_REPOSITORY + 1);
+    fn rejects_invalid_image_names() {
+        let long = "a".repeat(MAX_REPOSITORY_BYTES + 1);
         for text in [
             "",
             "Not A Name",

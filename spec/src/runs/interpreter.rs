@@ -1,10 +1,10 @@
 //! Which program a script asks for in its first line: `#!/usr/bin/env -S bash -e` means `bash -e`.
 
 /// More than Linux reads of it.
-pub const LONGEST_LINE_BYTES: usize = 512;
+pub const MAX_SHEBANG_BYTES: usize = 512;
 
 /// The program, as written, and what it is given before the script. `start` is how the file begins.
-pub fn of_script(start: &[u8]) -> Option<Vec<String>> {
+pub fn parse_shebang(start: &[u8]) -> Option<Vec<String>> {
     let start = start.strip_prefix(b"\xef\xbb\xbf").unwrap_or(start);
     let line = start
         .strip_prefix(b"#!")?
@@ -27,8 +27,8 @@ pub fn of_script(start: &[u8]) -> Option<Vec<String>> {
         .next_if(|word| word.starts_with('-') || word.contains('='))
         .is_some()
     {}
-    let named: Vec<String> = words.map(str::to_owned).collect();
-    (!named.is_empty()).then_some(named)
+    let command: Vec<String> = words.map(str::to_owned).collect();
+    (!command.is_empty()).then_some(command)
 }
 
 #[cfg(test)]
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_names_a_program_and_its_options_also_by_way_of_env() {
+    fn parses_shebang_with_and_without_env() {
         let table: [(&str, &[&str]); 7] = [
             ("#!/bin/sh\necho", &["/bin/sh"]),
             ("#! /bin/bash -e\r\necho", &["/bin/bash", "-e"]),
@@ -47,7 +47,7 @@ mod tests {
             ("", &[]),
         ];
         for (script, expected) in table {
-            let found = of_script(script.as_bytes()).unwrap_or_default();
+            let found = parse_shebang(script.as_bytes()).unwrap_or_default();
             assert_eq!(found, expected, "{script}");
         }
     }

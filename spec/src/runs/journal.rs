@@ -6,20 +6,20 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// Longest record, with its newline. The store takes no longer one, and senders send none.
-pub const LONGEST_RECORD_BYTES: usize = 4 << 20;
+pub const MAX_RECORD_BYTES: usize = 4 << 20;
 
 /// What is wrong with a record of so many bytes.
-pub fn too_long(bytes: u64) -> String {
-    format!("the record has {bytes} bytes, at most {LONGEST_RECORD_BYTES}; log it in parts")
+pub fn too_long_message(bytes: u64) -> String {
+    format!("the record has {bytes} bytes, at most {MAX_RECORD_BYTES}; log it in parts")
 }
 
 /// Reads no more of a record than its sequence, so that the rest may be anything.
 pub fn sequence_of(line: &[u8]) -> Option<u64> {
-    struct Head<'a>(&'a mut Option<u64>);
+    struct SequenceVisitor<'a>(&'a mut Option<u64>);
     #[derive(Deserialize)]
     #[serde(transparent)]
     struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
-    impl<'de> Visitor<'de> for Head<'_> {
+    impl<'de> Visitor<'de> for SequenceVisitor<'_> {
         type Value = ();
         fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
             formatter.write_str("a record")
@@ -37,6 +37,7 @@ pub fn sequence_of(line: &[u8]) -> Option<u64> {
     }
     let mut sequence = None;
     // An error behind the sequence is what we came here to look past.
-    let _ = serde_json::Deserializer::from_slice(line).deserialize_map(Head(&mut sequence));
+    let _ =
+        serde_json::Deserializer::from_slice(line).deserialize_map(SequenceVisitor(&mut sequence));
     sequence.filter(|&sequence| sequence > 0)
 }

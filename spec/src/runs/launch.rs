@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const SHM_SIZES_MIB: std::ops::RangeInclusive<u64> = 1..=16 * 1024 * 1024;
 
 /// In bytes. The name is also the value of a cost tag.
-const LONGEST_FUNCTION_NAME: usize = 128;
+const MAX_FUNCTION_NAME_BYTES: usize = 128;
 
 /// Bounds that keep a run's entry in the Raft log small.
 const MAX_TEXT_BYTES: usize = 1024;
@@ -80,12 +80,12 @@ impl LaunchOptions {
 
     /// The feature level that every coordinator needs before a run may ask for this.
     pub fn feature_level(&self) -> u32 {
-        let earlier = Self {
+        let legacy_options = Self {
             shm_size_mib: self.shm_size_mib,
             pipeline: self.pipeline.clone(),
             ..Self::default()
         };
-        if *self != earlier {
+        if *self != legacy_options {
             return CHECKPOINTS_LEVEL;
         }
         match (&self.pipeline, self.shm_size_mib) {
@@ -104,7 +104,7 @@ impl LaunchOptions {
         self.pipeline
             .as_deref()
             .map_or(Ok(()), check_function_name)?;
-        self.check_saving()?;
+        self.check_checkpoints_and_outputs()?;
         self.check_provenance()?;
         let Some(size_mib) = self.shm_size_mib else {
             return Ok(());
@@ -124,7 +124,7 @@ impl LaunchOptions {
         Ok(())
     }
 
-    fn check_saving(&self) -> Result<(), (String, String)> {
+    fn check_checkpoints_and_outputs(&self) -> Result<(), (String, String)> {
         let invalid = |given: String, allowed: &str| Err((given, allowed.to_owned()));
         for path in self
             .checkpoint_dir
@@ -272,12 +272,12 @@ pub fn check_function_name(name: &str) -> Result<(), (String, String)> {
     let is_word = name
         .chars()
         .all(|letter| letter.is_alphanumeric() || letter == '_');
-    if is_word && (1..=LONGEST_FUNCTION_NAME).contains(&name.len()) {
+    if is_word && (1..=MAX_FUNCTION_NAME_BYTES).contains(&name.len()) {
         return Ok(());
     }
     Err((
         format!("{name:?} is not the name of a function"),
-        format!("letters, digits and '_', up to {LONGEST_FUNCTION_NAME} bytes"),
+        format!("letters, digits and '_', up to {MAX_FUNCTION_NAME_BYTES} bytes"),
     ))
 }
 
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn saving_options_are_validated_and_need_the_feature_level() {
+    fn checkpoint_options_are_validated_and_require_feature_level() {
         for (json, is_valid) in [
             (
                 r#"{"checkpoint_dir":"out/ckpt","checkpoint_every_ms":1000}"#,
@@ -310,23 +310,23 @@ mod tests {
     }
 
     #[test]
-    fn the_git_revision_is_not_sent_to_agents() {
+    fn git_revision_is_not_sent_to_agents() {
         let options = LaunchOptions::from_wire(r#"{"git":{"commit":"abc","dirty":false}}"#);
         assert_eq!(options.unwrap().to_wire(), "");
     }
 
     #[test]
-    fn shared_memory_is_for_containers_and_has_a_size() {
-        let asking = |shm_size_mib| LaunchOptions {
+    fn shm_size_requires_container_and_valid_range() {
+        let with_shm = |shm_size_mib| LaunchOptions {
             shm_size_mib,
             ..LaunchOptions::default()
         };
         for (options, is_in_container, is_allowed) in [
-            (asking(None), false, true),
-            (asking(Some(8192)), true, true),
-            (asking(Some(8192)), false, false),
-            (asking(Some(0)), true, false),
-            (asking(Some(u64::MAX)), true, false),
+            (with_shm(None), false, true),
+            (with_shm(Some(8192)), true, true),
+            (with_shm(Some(8192)), false, false),
+            (with_shm(Some(0)), true, false),
+            (with_shm(Some(u64::MAX)), true, false),
         ] {
             assert_eq!(
                 options.check(is_in_container).is_ok(),
@@ -338,7 +338,7 @@ mod tests {
                 options
             );
         }
-        assert_eq!(asking(None).to_wire(), "");
+        assert_eq!(with_shm(None).to_wire(), "");
         assert!(LaunchOptions::from_wire(r#"{"of_a_later_release":1}"#).is_err());
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Component, Path};
 /// The only variable of its kind that a container may have.
 pub const LIBRARY_PATH: &str = "LD_LIBRARY_PATH";
 /// Where a container may look for libraries: on the node those folders are the system's own.
-const LIBRARIES: [&str; 5] = ["/lib", "/lib32", "/lib64", "/opt", "/usr"];
+const SYSTEM_LIBRARY_ROOTS: [&str; 5] = ["/lib", "/lib32", "/lib64", "/opt", "/usr"];
 
 /// What `LD_…` tells the dynamic loader is obeyed by the hooks that give a container its devices, too, and those run
 /// outside of it with the node's own rights (CVE-2025-23266). `LD_LIBRARY_PATH` may stay, for images made for GPUs set
@@ -17,7 +17,7 @@ const LIBRARIES: [&str; 5] = ["/lib", "/lib32", "/lib64", "/opt", "/usr"];
 ///
 /// In words for whoever asked: which variable `whose` may not set.
 pub fn library_path<'a>(
-    whose: &str,
+    origin: &str,
     variables: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<Option<String>, String> {
     let mut library_path = None;
@@ -26,17 +26,19 @@ pub fn library_path<'a>(
             .split([':', ';'])
             .filter(|part| !part.is_empty())
             .collect();
-        let is_systems = |folder: &&str| {
+        let is_system_folder = |folder: &&str| {
             let folder = Path::new(folder);
             let mut parts = folder.components();
-            LIBRARIES.iter().any(|systems| folder.starts_with(systems))
+            SYSTEM_LIBRARY_ROOTS
+                .iter()
+                .any(|root| folder.starts_with(root))
                 && parts.all(|part| part != Component::ParentDir)
         };
-        if name != LIBRARY_PATH || !folders.iter().all(is_systems) {
+        if name != LIBRARY_PATH || !folders.iter().all(is_system_folder) {
             return Err(format!(
-                "{whose} sets {name}={value}, which programs outside the container would obey: of LD_… only \
+                "{origin} sets {name}={value}, which programs outside the container would obey: of LD_… only \
                  {LIBRARY_PATH} is allowed, with folders in {}; load such a library in the program itself",
-                LIBRARIES.join(", ")
+                SYSTEM_LIBRARY_ROOTS.join(", ")
             ));
         }
         library_path = Some(folders.join(":"));
@@ -49,7 +51,7 @@ mod tests {
     use super::library_path;
 
     #[test]
-    fn the_loader_is_told_nothing_that_would_be_obeyed_outside_the_container() {
+    fn rejects_loader_variables_that_could_affect_host() {
         let check =
             |name, value| library_path("image x", [("PATH", "bin"), (name, value)].into_iter());
         let two = "/usr/local/nvidia/lib:/opt/conda/lib";

@@ -5,7 +5,7 @@
 
 use crate::dual::dual_struct;
 use crate::{
-    Dependency, DisconnectSpec, InvalidValue, LaunchOptions, MemberDemand, OnDisconnect, PoolName,
+    Dependency, DisconnectSpec, InvalidValue, LaunchOptions, OnDisconnect, PoolName, RankDemand,
     TenantName, Warning, images, loader,
 };
 use serde::{Deserialize, Serialize};
@@ -188,7 +188,7 @@ pub fn check_loader(environment: &BTreeMap<String, String>) -> Result<(), Invali
     let variables = variables.map(|(name, value)| (name.as_str(), value.as_str()));
     match loader::library_path("the run", variables) {
         Ok(_) => Ok(()),
-        Err(why) => Err(InvalidValue::new(why)),
+        Err(reason) => Err(InvalidValue::new(reason)),
     }
 }
 
@@ -198,13 +198,13 @@ pub struct Serving {
     /// Version of the model that its spec names.
     pub version: u64,
     /// Which part.
-    pub part: ServingPart,
+    pub part: ServingRole,
 }
 
 /// The parts that runs have in a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ServingPart {
+pub enum ServingRole {
     /// Tries the model before anybody is served by it.
     Validation,
     /// Answers requests until it is told to stop.
@@ -223,7 +223,7 @@ impl WorkloadSpec {
 
     /// A run that works for this one: with its code, packages, variables, place and account, and without devices. It lacks a
     /// name and a command.
-    pub fn companion(&self) -> Self {
+    pub fn helper_spec(&self) -> Self {
         Self {
             source_sha256: self.source_sha256.clone(),
             requirements_path: self.requirements_path.clone(),
@@ -251,24 +251,24 @@ impl WorkloadSpec {
 
     /// What every coordinator has to support before a submit of this may stand in their log.
     pub fn feature_level(&self) -> u32 {
-        let own = if self.precedes_nodes {
+        let level = if self.precedes_nodes {
             crate::FIRST_NODE_LEVEL
         } else if self.secrets.is_empty() {
             1
         } else {
             crate::SECRETS_LEVEL
         };
-        own.max(self.launch.feature_level())
+        level.max(self.launch.feature_level())
     }
 
     /// The demand of each member, on a resolved spec, without what the policy has to say: where
     /// devices are given out, ask [`crate::Policy::demand`].
-    pub fn demand(&self) -> MemberDemand {
+    pub fn demand(&self) -> RankDemand {
         let (devices, share_milli) = match self.gpu_share_milli {
             Some(share) => (1, share),
             None => (self.gpus.unwrap_or(0), crate::WHOLE_DEVICE_MILLI),
         };
-        MemberDemand {
+        RankDemand {
             devices,
             share_milli,
             gpu_memory_mib: self.gpu_memory_mib,

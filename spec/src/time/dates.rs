@@ -23,7 +23,7 @@ impl Date {
     ///
     /// The arithmetic is Howard Hinnant's `civil_from_days` ("chrono-Compatible Low-Level Date
     /// Algorithms", 2021), for days from 1970 on.
-    pub fn of(at_us: u64) -> Self {
+    pub fn from_unix_us(at_us: u64) -> Self {
         // Years begin in March, so that the leap day is the last of its year.
         let days = (at_us / DAY_US).min(LAST_DAY) + 719_468;
         let era = days / 146_097;
@@ -55,7 +55,7 @@ impl Date {
     }
 
     /// The first day of the month that is so many months after its own.
-    pub fn first_after(self, months: u64) -> Self {
+    pub fn month_start_after(self, months: u64) -> Self {
         let month = self.month - 1 + months;
         Self {
             year: self.year + month / 12,
@@ -97,26 +97,29 @@ mod tests {
     use crate::utc_text;
 
     #[test]
-    fn every_day_until_2400_follows_the_one_before_and_leads_back_to_its_moment() {
-        let mut before = Date {
+    fn dates_are_consecutive_and_round_trip_until_2400() {
+        let mut previous = Date {
             year: 1969,
             month: 12,
             day: 31,
         };
         for day in 0..157_000_u64 {
-            let date = Date::of(day * DAY_US + 17);
+            let date = Date::from_unix_us(day * DAY_US + 17);
             assert_eq!(date.start_us(), day * DAY_US, "{date}");
-            let next = date.day == before.day + 1 && date.month == before.month;
-            let turned = date.day == 1
-                && before.day >= 28
-                && (date.month == before.month + 1 || date.month == 1 && before.month == 12);
-            assert!(date > before && (next || turned), "{date} after {before}");
-            before = date;
+            let next = date.day == previous.day + 1 && date.month == previous.month;
+            let rolled_over = date.day == 1
+                && previous.day >= 28
+                && (date.month == previous.month + 1 || date.month == 1 && previous.month == 12);
+            assert!(
+                date > previous && (next || rolled_over),
+                "{date} after {previous}"
+            );
+            previous = date;
         }
     }
 
     #[test]
-    fn moments_are_told_as_the_calendar_has_them() {
+    fn formats_timestamps_as_utc_dates() {
         for (at_us, text) in [
             (0, "1970-01-01 UTC"),
             (951_782_400_000_000, "2000-02-29 UTC"),
@@ -125,6 +128,10 @@ mod tests {
         ] {
             assert_eq!(utc_text(at_us), text);
         }
-        assert_eq!(Date::of(u64::MAX).to_string(), "9999-12-31", "no overflow");
+        assert_eq!(
+            Date::from_unix_us(u64::MAX).to_string(),
+            "9999-12-31",
+            "no overflow"
+        );
     }
 }

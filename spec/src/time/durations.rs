@@ -43,8 +43,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_of_time_is_said_in_its_largest_unit() {
-        for (milliseconds, said) in [
+    fn decision_duration_uses_largest_accurate_unit() {
+        for (milliseconds, expected) in [
             (400, "1 s"),
             (90_000, "90 s"),
             (60_000, "1 min"),
@@ -53,7 +53,7 @@ mod tests {
             (100_000_000, "27 h"),
             (3_600_000_000, "41 d"),
         ] {
-            assert_eq!(decision_duration_ms(milliseconds), said);
+            assert_eq!(decision_duration_ms(milliseconds), expected);
         }
     }
 

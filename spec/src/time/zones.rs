@@ -29,17 +29,17 @@ impl Zone {
 
     /// What its clocks show at a moment, in microseconds since they showed 1970-01-01 00:00.
     pub fn local_us(&self, at_us: u64) -> u64 {
-        let begun = self
+        let past_transitions = self
             .offsets
             .partition_point(|(from_us, _)| *from_us <= at_us);
-        let seconds = self.offsets[..begun]
+        let seconds = self.offsets[..past_transitions]
             .last()
             .map_or(0, |(_, seconds)| *seconds);
         at_us.saturating_add_signed(i64::from(seconds) * 1_000_000)
     }
 
     /// The first moment at which its clocks show this time or a later one: they may skip a time, or show it twice.
-    pub fn moment_us(&self, local_us: u64) -> u64 {
+    pub fn utc_us(&self, local_us: u64) -> u64 {
         for (index, (from_us, seconds)) in self.offsets.iter().enumerate() {
             let at_us = local_us.saturating_add_signed(i64::from(*seconds) * -1_000_000);
             let next = self.offsets.get(index + 1);
@@ -52,25 +52,25 @@ impl Zone {
 
     /// The day in which a moment lies.
     pub fn date(&self, at_us: u64) -> Date {
-        Date::of(self.local_us(at_us))
+        Date::from_unix_us(self.local_us(at_us))
     }
 
     /// Start and end of the day in which a moment lies.
     pub fn day(&self, at_us: u64) -> (u64, u64) {
         let local_us = self.date(at_us).start_us();
-        (self.moment_us(local_us), self.moment_us(local_us + DAY_US))
+        (self.utc_us(local_us), self.utc_us(local_us + DAY_US))
     }
 
     /// Start and end of the month in which a date lies.
     pub fn month(&self, date: Date) -> (u64, u64) {
-        let [first, next] = [0, 1].map(|months| date.first_after(months).start_us());
-        (self.moment_us(first), self.moment_us(next))
+        let [first, next] = [0, 1].map(|months| date.month_start_after(months).start_us());
+        (self.utc_us(first), self.utc_us(next))
     }
 
     /// A moment as people write it: `2027-01-01 08:30 Europe/Berlin`, the time left out at midnight.
     pub fn text(&self, at_us: u64) -> String {
         let local_us = self.local_us(at_us);
-        let (date, name) = (Date::of(local_us), self.label());
+        let (date, name) = (Date::from_unix_us(local_us), self.label());
         let minutes = local_us % DAY_US / 60_000_000;
         if local_us.is_multiple_of(DAY_US) {
             format!("{date} {name}")

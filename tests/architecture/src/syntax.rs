@@ -30,7 +30,7 @@ pub struct Syntax {
     pub paths: BTreeSet<Vec<String>>,
     /// All identifiers, and each field access or method call as `receiver.name`.
     pub words: BTreeSet<String>,
-    pub(crate) children: Vec<Child>,
+    pub(crate) children: Vec<ModDeclaration>,
     /// Lines of skipped test code, including that of inline modules.
     pub(crate) test_lines: usize,
 }
@@ -46,7 +46,7 @@ pub struct Import {
 }
 
 /// A `mod` declaration.
-pub(crate) struct Child {
+pub(crate) struct ModDeclaration {
     pub name: String,
     pub is_public: bool,
     pub path_attribute: Option<String>,
@@ -76,10 +76,10 @@ impl Syntax {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, proc_macro2::LexError> {
-        Ok(Self::of_module(&tokens(text.parse()?)))
+        Ok(Self::parse_module(&tokens(text.parse()?)))
     }
 
-    fn of_module(tokens: &[Token]) -> Self {
+    fn parse_module(tokens: &[Token]) -> Self {
         let mut syntax = Self::default();
         syntax.scan(tokens, Position::Module);
         syntax
@@ -124,9 +124,9 @@ impl Syntax {
                     length
                 }
                 ["mod", name, body @ (";" | "{"), ..] => {
-                    let inline = (*body == "{").then(|| Self::of_module(&tokens[at + 2].inner));
+                    let inline = (*body == "{").then(|| Self::parse_module(&tokens[at + 2].inner));
                     self.test_lines += inline.as_ref().map_or(0, |inline| inline.test_lines);
-                    self.children.push(Child {
+                    self.children.push(ModDeclaration {
                         name: (*name).to_owned(),
                         is_public,
                         path_attribute: path_attribute.take(),

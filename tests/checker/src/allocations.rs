@@ -1,14 +1,14 @@
 //! Who holds what, summed anew from the members of live attempts.
 
-use crate::quota_tree::Tree;
+use crate::quota_tree::QuotaTree;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
-use platform_spec::{DeviceId, MemberPhase, NodeName, PoolName, RunId, TenantName};
+use platform_spec::{DeviceId, NodeName, PoolName, RankPhase, RunId, TenantName};
 use std::collections::BTreeMap;
 
 /// What one member holds of its node.
 #[derive(Debug, Clone)]
-pub struct Holding {
+pub struct Allocation {
     pub run: RunId,
     /// Thousandths and MiB of each device.
     pub devices: Vec<(DeviceId, u64, u64)>,
@@ -20,7 +20,7 @@ pub struct Holding {
 
 /// What a run holds altogether.
 #[derive(Debug, Clone)]
-struct Held {
+struct RunUsage {
     tenant: TenantName,
     pool: Option<PoolName>,
     milli: u64,
@@ -29,16 +29,16 @@ struct Held {
 
 /// Every holding, by node and by run.
 #[derive(Debug, Clone)]
-pub struct Books<'a> {
+pub struct Allocations<'a> {
     state: &'a State,
-    by_node: BTreeMap<NodeName, Vec<Holding>>,
-    by_run: BTreeMap<RunId, Held>,
+    by_node: BTreeMap<NodeName, Vec<Allocation>>,
+    by_run: BTreeMap<RunId, RunUsage>,
 }
 
-impl<'a> Books<'a> {
+impl<'a> Allocations<'a> {
     /// What the live members of the state hold.
-    pub fn of(state: &'a State) -> Self {
-        let mut books = Self {
+    pub fn from_state(state: &'a State) -> Self {
+        let mut allocations = Self {
             state,
             by_node: BTreeMap::new(),
             by_run: BTreeMap::new(),
@@ -51,11 +51,11 @@ impl<'a> Books<'a> {
             else {
                 continue;
             };
-            for member in &attempt.members {
-                if member.phase == MemberPhase::Ended {
+            for rank in &attempt.members {
+                if rank.phase == RankPhase::Ended {
                     continue;
                 }
-                let devices = member
+                let devices = rank
                     .devices
                     .iter()
                     .map(|grant| {
@@ -63,28 +63,28 @@ impl<'a> Books<'a> {
                         (grant.device.clone(), share_milli, grant.memory_mib)
                     })
                     .collect();
-                let models = member
+                let models = rank
                     .devices
                     .iter()
                     .map(|grant| (grant.model.clone(), u64::from(grant.share_milli)))
                     .collect();
-                let holding = Holding {
+                let allocation = Allocation {
                     run: run.id,
                     devices,
                     models,
-                    cpu_milli: member.cpu_milli,
-                    memory_mib: member.memory_mib,
+                    cpu_milli: rank.cpu_milli,
+                    memory_mib: rank.memory_mib,
                 };
-                books.add(member.node.clone(), holding);
+                allocations.add(rank.node.clone(), allocation);
             }
         }
-        books
+        allocations
     }
 
     /// Writes down one more holding.
-    pub fn add(&mut self, node: NodeName, holding: Holding) {
-        if let Some(run) = self.state.runs().get(&holding.run) {
-            let held = self.by_run.entry(run.id).or_insert_with(|| Held {
+    pub fn add(&mut self, node: NodeName, allocation: Allocation) {
+        if let Some(run) = self.state.runs().get(&allocation.run) {
+            let usage = self.by_run.entry(run.id).or_insert_with(|| RunUsage {
                 tenant: run.tenant.clone(),
                 pool: self
                     .state
@@ -94,14 +94,14 @@ impl<'a> Books<'a> {
                 milli: 0,
                 models: Vec::new(),
             });
-            held.models.extend(holding.models.iter().cloned());
-            held.milli += holding
+            usage.models.extend(allocation.models.iter().cloned());
+            usage.milli += allocation
                 .devices
                 .iter()
                 .map(|(_, share, _)| share)
                 .sum::<u64>();
         }
-        self.by_node.entry(node).or_default().push(holding);
+        self.by_node.entry(node).or_default().push(allocation);
     }
 
     /// The books without these runs.
@@ -109,23 +109,23 @@ impl<'a> Books<'a> {
         let mut rest = self.clone();
         for run in runs {
             rest.by_run.remove(run);
-            for holdings in rest.by_node.values_mut() {
-                holdings.retain(|holding| holding.run != *run);
+            for node_allocations in rest.by_node.values_mut() {
+                node_allocations.retain(|allocation| allocation.run != *run);
             }
         }
         rest
     }
 
     /// What is held on a node.
-    pub fn on(&self, node: &NodeName) -> &[Holding] {
+    pub fn on_node(&self, node: &NodeName) -> &[Allocation] {
         self.by_node.get(node).map_or(&[], Vec::as_slice)
     }
 
     /// Thousandths and MiB of one device that are held.
-    pub fn of_device(&self, node: &NodeName, device: &DeviceId) -> (u64, u64) {
-        self.on(node)
+    pub fn device_usage(&self, node: &NodeName, device: &DeviceId) -> (u64, u64) {
+        self.on_node(node)
             .iter()
-            .flat_map(|holding| &holding.devices)
+            .flat_map(|allocation| &allocation.devices)
             .filter(|(held, _, _)| held == device)
             .fold((0, 0), |(share, memory), (_, more_share, more_memory)| {
                 (share + more_share, memory + more_memory)
@@ -133,15 +133,17 @@ impl<'a> Books<'a> {
     }
 
     /// CPU and memory of a node that are reserved.
-    pub fn of_node(&self, node: &NodeName) -> (u64, u64) {
-        self.on(node).iter().fold((0, 0), |(cpu, memory), holding| {
-            (cpu + holding.cpu_milli, memory + holding.memory_mib)
-        })
+    pub fn node_usage(&self, node: &NodeName) -> (u64, u64) {
+        self.on_node(node)
+            .iter()
+            .fold((0, 0), |(cpu, memory), allocation| {
+                (cpu + allocation.cpu_milli, memory + allocation.memory_mib)
+            })
     }
 
     /// What a tenant and all below it hold in a pool, of one model or of all.
     pub fn used_milli(&self, tenant: &TenantName, pool: &PoolName, model: Option<&str>) -> u64 {
-        let tree = Tree::new(self.state.tenants(), pool, None);
+        let tree = QuotaTree::new(self.state.tenants(), pool, None);
         self.by_run
             .values()
             .filter(|held| held.pool.as_ref() == Some(pool) && tree.is_below(&held.tenant, tenant))
@@ -171,7 +173,7 @@ impl<'a> Books<'a> {
     pub fn is_withheld(&self, node: &NodeName, device: &DeviceId) -> bool {
         let faults = self.state.nodes().get(node).map(|node| &node.faults);
         let mut faults = faults.into_iter().flatten();
-        faults.any(|known| known.fault.device.as_ref() == Some(device) && known.withholds())
+        faults.any(|known| known.fault.device.as_ref() == Some(device) && known.blocks_placement())
     }
 
     /// Thousandths of devices on ready nodes of a pool that nobody holds, of one model or of all.
@@ -186,7 +188,7 @@ impl<'a> Books<'a> {
                 let devices = devices
                     .filter(|device| model.is_none_or(|model| device.model == model))
                     .filter(|device| !self.is_withheld(name, &device.id));
-                devices.map(move |device| self.of_device(name, &device.id).0)
+                devices.map(move |device| self.device_usage(name, &device.id).0)
             })
             .map(|held| 1000_u64.saturating_sub(held))
             .sum()
@@ -194,20 +196,20 @@ impl<'a> Books<'a> {
 }
 
 /// What is held once the placements are made.
-pub struct Placed<'a> {
-    pub books: Books<'a>,
+pub struct AppliedPlacements<'a> {
+    pub allocations: Allocations<'a>,
     /// Runs that were given devices, and whether they borrow.
     pub runs: BTreeMap<RunId, bool>,
     /// In which of the pools that they name, counted from 0.
     pub choices: BTreeMap<RunId, usize>,
 }
 
-impl<'a> Placed<'a> {
+impl<'a> AppliedPlacements<'a> {
     /// What is held when those who have a claim were given devices and nobody else was yet.
-    pub fn with_claimants_alone(&self, state: &State) -> Books<'a> {
-        let has_claim = |run: &RunId| state.runs().get(run).is_some_and(|run| run.has_claim);
-        let others = self.runs.keys().filter(|run| !has_claim(run));
-        self.books.without(others)
+    pub fn with_preemptors_only(&self, state: &State) -> Allocations<'a> {
+        let is_preemptor = |run: &RunId| state.runs().get(run).is_some_and(|run| run.has_claim);
+        let others = self.runs.keys().filter(|run| !is_preemptor(run));
+        self.allocations.without(others)
     }
 
     /// Whether a run was given devices in this pool.

@@ -2,45 +2,45 @@
 //! behind one that borrows, no room taken that is kept. Who starts in a later pool is judged in those before
 //! as if it waited there.
 
-use crate::allocations::{Books, Placed};
-use crate::eligibility::why_not;
-use crate::fit::Ask;
-use crate::preemptors::{Claims, judge_kept_room};
-use crate::quota_tree::Tree;
+use crate::allocations::{Allocations, AppliedPlacements};
+use crate::eligibility::check_quota;
+use crate::fit::RankRequest;
+use crate::preemptors::{PendingPreemptions, check_nominated_capacity};
+use crate::quota_tree::QuotaTree;
 use crate::{Violation, ordering};
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
-use coordinator_scheduler::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan};
+use coordinator_scheduler::{MAX_BLOCKED_QUEUES, MAX_PLACEMENTS, Plan};
 use platform_spec::{NodeName, PoolName, RunId, TenantName};
 use std::collections::BTreeSet;
 
 /// Judges what still waits after the plan.
-pub fn judge(
+pub fn check(
     state: &State,
     plan: &Plan,
-    placed: &Placed<'_>,
-    claims: &Claims<'_>,
+    placed: &AppliedPlacements<'_>,
+    pending: &PendingPreemptions<'_>,
     violations: &mut Vec<Violation>,
 ) {
-    judge_kept_room(state, placed, claims, violations);
+    check_nominated_capacity(state, placed, pending, violations);
     // It was cut at its bound: the next one goes on.
-    if plan.placements.len() >= MOST_PLACEMENTS {
+    if plan.placements.len() >= MAX_PLACEMENTS {
         return;
     }
     for run in state.runs().values() {
         if !may_start(state, run) {
             continue;
         }
-        let open = pools_open(run, placed, claims);
-        for (choice, pool) in run.spec.pools().enumerate().take(open) {
-            ordering::judge(state, run, (choice, pool), placed, violations);
-            if shapes_waiting(state, run, (choice, pool)) < MOST_LINES_REFUSED {
-                let waiting = (state, plan, placed, claims);
-                let ask = Ask::of(run, state.policy()).in_pool(pool);
-                let ways = ask.each_way(state);
-                let mut found = ways
+        let pool_count = pools_to_check(run, placed, pending);
+        for (choice, pool) in run.spec.pools().enumerate().take(pool_count) {
+            ordering::check(state, run, (choice, pool), placed, violations);
+            if queued_shape_count(state, run, (choice, pool)) < MAX_BLOCKED_QUEUES {
+                let waiting = (state, plan, placed, pending);
+                let request = RankRequest::new(run, state.policy()).in_pool(pool);
+                let variants = request.split_by_model(state);
+                let mut found = variants
                     .iter()
-                    .filter_map(|ask| judge_waiting(waiting, (run, choice, pool), ask));
+                    .filter_map(|request| check_queued_run(waiting, (run, choice, pool), request));
                 violations.extend(found.next());
             }
         }
@@ -49,11 +49,15 @@ pub fn judge(
 
 /// In how many of its pools, from the first on, a run might have started and did not: in those before the
 /// one where it does, and where others are stopping for it in the first alone.
-fn pools_open(run: &Run, placed: &Placed<'_>, claims: &Claims<'_>) -> usize {
+fn pools_to_check(
+    run: &Run,
+    placed: &AppliedPlacements<'_>,
+    pending: &PendingPreemptions<'_>,
+) -> usize {
     if let Some(choice) = placed.choices.get(&run.id) {
         return *choice;
     }
-    match claims.awaited.get(&run.id) {
+    match pending.preemptors.get(&run.id) {
         Some((_, victims)) if !victims.is_empty() => 1,
         _ => run.spec.pools().count(),
     }
@@ -61,11 +65,11 @@ fn pools_open(run: &Run, placed: &Placed<'_>, claims: &Claims<'_>) -> usize {
 
 /// Whether a run waits, and nothing holds it back.
 pub fn may_start(state: &State, run: &Run) -> bool {
-    run.phase == RunPhase::Queued && !crate::eligibility::is_held(state, run)
+    run.phase == RunPhase::Queued && !crate::eligibility::is_blocked(state, run)
 }
 
 /// What makes two runs of a tenant equal but for their priority.
-fn alike(one: &Run, other: &Run) -> bool {
+fn has_same_shape(one: &Run, other: &Run) -> bool {
     let (a, b) = (&one.spec, &other.spec);
     one.tenant == other.tenant
         && (
@@ -88,13 +92,13 @@ fn alike(one: &Run, other: &Run) -> bool {
 }
 
 /// How many different shapes a tenant has waiting: at a bound of them a pass gives up.
-fn shapes_waiting(state: &State, run: &Run, (choice, pool): (usize, &PoolName)) -> usize {
+fn queued_shape_count(state: &State, run: &Run, (choice, pool): (usize, &PoolName)) -> usize {
     let mut distinct: Vec<&Run> = Vec::new();
     for other in state.runs().values() {
         if may_start(state, other)
             && other.tenant == run.tenant
             && other.spec.pools().nth(choice) == Some(pool)
-            && !distinct.iter().any(|known| alike(known, other))
+            && !distinct.iter().any(|known| has_same_shape(known, other))
         {
             distinct.push(other);
         }
@@ -103,64 +107,71 @@ fn shapes_waiting(state: &State, run: &Run, (choice, pool): (usize, &PoolName)) 
 }
 
 /// Nodes with devices that the plan keeps for others than this run.
-pub fn reserved_from<'p>(run: &Run, plan: &'p Plan) -> BTreeSet<&'p NodeName> {
+pub fn nodes_reserved_for_others<'p>(run: &Run, plan: &'p Plan) -> BTreeSet<&'p NodeName> {
     plan.reservations
         .iter()
         .filter(|reservation| reservation.run != run.id)
-        .flat_map(|reservation| &reservation.members)
-        .map(|member| &member.node)
+        .flat_map(|reservation| &reservation.ranks)
+        .map(|rank| &rank.node)
         .collect()
 }
 
 /// What is wrong with it that a run waits which might be tried like this.
-fn judge_waiting(
-    (state, plan, placed, claims): (&State, &Plan, &Placed<'_>, &Claims<'_>),
+fn check_queued_run(
+    (state, plan, placed, is_preemptor): (
+        &State,
+        &Plan,
+        &AppliedPlacements<'_>,
+        &PendingPreemptions<'_>,
+    ),
     (run, choice, pool): (&Run, usize, &PoolName),
-    ask: &Ask<'_>,
+    request: &RankRequest<'_>,
 ) -> Option<Violation> {
-    let tree = Tree::new(state.tenants(), pool, None);
-    let awaited: Vec<&Run> = claims
-        .awaited
+    let tree = QuotaTree::new(state.tenants(), pool, None);
+    let preemptors: Vec<&Run> = is_preemptor
+        .preemptors
         .values()
-        .map(|(claimant, _)| *claimant)
-        .filter(|claimant| {
-            claimant.spec.pool.as_ref() == Some(pool)
-                && claimant.id != run.id
-                && !placed.is_in(claimant, pool)
+        .map(|(preemptor, _)| *preemptor)
+        .filter(|preemptor| {
+            preemptor.spec.pool.as_ref() == Some(pool)
+                && preemptor.id != run.id
+                && !placed.is_in(preemptor, pool)
         })
         .collect();
     let granted =
-        |model: Option<&str>, name: &TenantName| placed.books.used_milli(name, pool, model);
+        |model: Option<&str>, name: &TenantName| placed.allocations.used_milli(name, pool, model);
     // Who awaits devices counts on each model that it may come to hold.
     let used = |model: Option<&str>, name: &TenantName| {
-        let more = awaited
+        let more = preemptors
             .iter()
-            .filter(|claimant| tree.is_below(&claimant.tenant, name))
-            .map(|claimant| Ask::of(claimant, state.policy()))
-            .filter(|ask| model.is_none_or(|model| ask.accepts_model(model)))
-            .map(|ask| ask.total_milli());
+            .filter(|preemptor| tree.is_below(&preemptor.tenant, name))
+            .map(|preemptor| RankRequest::new(preemptor, state.policy()))
+            .filter(|request| model.is_none_or(|model| request.accepts_model(model)))
+            .map(|request| request.total_milli());
         granted(model, name) + more.sum::<u64>()
     };
-    let reserved = reserved_from(run, plan);
+    let reserved = nodes_reserved_for_others(run, plan);
     // A claimant may be kept any node where one of its members could go, and no more than it has.
-    let kept: usize = awaited
+    let nominated_nodes: usize = preemptors
         .iter()
-        .map(|claimant| claimant.spec.nodes as usize)
+        .map(|preemptor| preemptor.spec.nodes as usize)
         .sum();
-    let may_start = why_not(state, run, ask, &placed.books, &used, &granted);
-    let room = |books: &Books<'_>| {
-        let mut fitting = ask.fitting(state, books);
+    let may_start = check_quota(state, run, request, &placed.allocations, &used, &granted);
+    let available_nodes = |allocations: &Allocations<'_>| {
+        let mut fitting = request.fitting_nodes(state, allocations);
         fitting.retain(|node| !reserved.contains(node));
-        fitting.len().saturating_sub(kept)
+        fitting.len().saturating_sub(nominated_nodes)
     };
-    let members = run.spec.nodes;
+    let ranks = run.spec.nodes;
     match may_start {
         Err(_) => None,
-        Ok(_) if room(&placed.books) >= members as usize => Some(Violation::IdleWhileItFits {
-            run: run.id,
-            fitting: room(&placed.books),
-            members,
-        }),
+        Ok(_) if available_nodes(&placed.allocations) >= ranks as usize => {
+            Some(Violation::MissedPlacement {
+                run: run.id,
+                fitting: available_nodes(&placed.allocations),
+                ranks,
+            })
+        }
         Ok(true) => None,
         // Who names a pool first goes before those who fall back on it, borrowing or not.
         Ok(false) if choice > 0 => None,
@@ -169,17 +180,17 @@ fn judge_waiting(
                 .runs
                 .iter()
                 .filter(|(id, borrows)| {
-                    let claims = state.runs().get(id).is_some_and(|run| run.has_claim);
-                    **borrows && !claims
+                    let is_preemptor = state.runs().get(id).is_some_and(|run| run.has_claim);
+                    **borrows && !is_preemptor
                 })
                 .map(|(id, _)| *id)
                 .collect();
-            let fitting = room(&placed.books.without(&borrowing));
-            let is_passed = !borrowing.is_empty() && fitting >= members as usize;
-            is_passed.then_some(Violation::BorrowedBefore {
+            let fitting = available_nodes(&placed.allocations.without(&borrowing));
+            let is_overtaken = !borrowing.is_empty() && fitting >= ranks as usize;
+            is_overtaken.then_some(Violation::BorrowerPlacedFirst {
                 run: run.id,
                 fitting,
-                members,
+                ranks,
             })
         }
     }

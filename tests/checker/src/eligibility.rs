@@ -1,51 +1,58 @@
 //! Whether a queued run may start, given its back-off, budgets and quotas.
 
 use crate::Violation;
-use crate::allocations::Books;
-use crate::fit::Ask;
-use crate::quota_tree::{Standing, Tree};
+use crate::allocations::Allocations;
+use crate::fit::RankRequest;
+use crate::quota_tree::{QuotaStatus, QuotaTree};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::TenantName;
 
 /// Whether a run may hold what it asks, by `used` for guarantees and ceilings and by `granted` for
 /// what is kept; and if it may, whether it borrows.
-pub fn why_not(
+pub fn check_quota(
     state: &State,
     run: &Run,
-    ask: &Ask<'_>,
-    books: &Books<'_>,
-    used: UsedOf<'_>,
-    granted: UsedOf<'_>,
+    request: &RankRequest<'_>,
+    allocations: &Allocations<'_>,
+    used: ModelUsageFn<'_>,
+    granted: ModelUsageFn<'_>,
 ) -> Result<bool, Violation> {
-    let Some(pool) = ask.pool() else {
+    let Some(pool) = request.pool() else {
         return Ok(false);
     };
     let mut borrows = false;
-    for model in ask.meters(state) {
-        let tree = Tree::new(state.tenants(), pool, model);
+    for model in request.dimensions(state) {
+        let tree = QuotaTree::new(state.tenants(), pool, model);
         let used = |name: &TenantName| used(model, name);
         let granted = |name: &TenantName| granted(model, name);
-        let idle_milli = books.idle_milli(pool, model);
-        borrows |= why_not_by(&tree, run, ask.total_milli(), idle_milli, &used, &granted)?;
+        let idle_milli = allocations.idle_milli(pool, model);
+        borrows |= check_quota_dimension(
+            &tree,
+            run,
+            request.total_milli(),
+            idle_milli,
+            &used,
+            &granted,
+        )?;
     }
     Ok(borrows)
 }
 
 /// What tenants hold, of one model or of all.
-pub type UsedOf<'u> = &'u dyn Fn(Option<&str>, &TenantName) -> u64;
+pub type ModelUsageFn<'u> = &'u dyn Fn(Option<&str>, &TenantName) -> u64;
 
-fn why_not_by(
-    tree: &Tree<'_>,
+fn check_quota_dimension(
+    tree: &QuotaTree<'_>,
     run: &Run,
-    asked_milli: u64,
+    requested_milli: u64,
     idle_milli: u64,
     used: &dyn Fn(&TenantName) -> u64,
     granted: &dyn Fn(&TenantName) -> u64,
 ) -> Result<bool, Violation> {
-    match tree.standing(&run.tenant, asked_milli, used) {
-        Standing::Guaranteed => Ok(false),
-        Standing::OverLimit {
+    match tree.status_after(&run.tenant, requested_milli, used) {
+        QuotaStatus::Guaranteed => Ok(false),
+        QuotaStatus::OverLimit {
             tenant,
             used_milli,
             limit_milli,
@@ -53,23 +60,23 @@ fn why_not_by(
             run: run.id,
             tenant,
             used_milli,
-            asked_milli,
+            requested_milli,
             limit_milli,
         }),
-        Standing::Borrows(borrowed_milli) if !run.spec.preemptible => {
-            Err(Violation::BorrowsForGood {
+        QuotaStatus::Borrows(borrowed_milli) if !run.spec.preemptible => {
+            Err(Violation::NonPreemptibleBorrows {
                 run: run.id,
                 borrowed_milli,
             })
         }
-        Standing::Borrows(_) => {
-            let kept_milli = tree.kept_from_milli(&run.tenant, granted);
-            if kept_milli > 0 && asked_milli + kept_milli > idle_milli {
-                return Err(Violation::NotLent {
+        QuotaStatus::Borrows(_) => {
+            let unlendable_milli = tree.unlendable_milli(&run.tenant, granted);
+            if unlendable_milli > 0 && requested_milli + unlendable_milli > idle_milli {
+                return Err(Violation::OverLendingLimit {
                     run: run.id,
-                    asked_milli,
+                    requested_milli,
                     idle_milli,
-                    kept_milli,
+                    unlendable_milli,
                 });
             }
             Ok(true)
@@ -79,8 +86,8 @@ fn why_not_by(
 
 /// Whether a run that waits may not start yet, whatever is free: its back-off is not over, or a budget
 /// that it draws on is spent.
-pub(crate) fn is_held(state: &State, run: &Run) -> bool {
+pub(crate) fn is_blocked(state: &State, run: &Run) -> bool {
     run.held_until_us
         .is_some_and(|at_us| at_us > state.time_us())
-        || state.is_stopped(&run.tenant, &run.spec)
+        || state.is_budget_blocked(&run.tenant, &run.spec)
 }

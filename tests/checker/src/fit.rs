@@ -1,7 +1,7 @@
 //! Whether a member fits a node beside what is held there, read straight off the specification.
 
-use crate::allocations::{Books, Holding};
-use crate::quota_tree::Tree;
+use crate::allocations::{Allocation, Allocations};
+use crate::quota_tree::QuotaTree;
 use coordinator_admission::DeviceDescription;
 use coordinator_core::nodes::Node;
 use coordinator_core::runs::Run;
@@ -10,20 +10,20 @@ use platform_spec::{NodeName, Policy, PoolName, WorkloadSpec};
 
 /// What one member asks of a node.
 #[derive(Debug, Clone)]
-pub struct Ask<'a> {
+pub struct RankRequest<'a> {
     spec: &'a WorkloadSpec,
     /// Where it is to start: the first of its pools, unless another is asked about.
     pool: Option<&'a PoolName>,
     /// The most memory of each device that the policy lets its model have.
     cap_mib: Option<u64>,
     /// Memory of each device that must stay nobody's beside it: for the driver of what is shared.
-    unheld_mib: u64,
+    driver_reserve_mib: u64,
     /// The one device model that it is tried on.
-    only: Option<&'a str>,
+    only_model: Option<&'a str>,
 }
 
-impl<'a> Ask<'a> {
-    pub fn of(run: &'a Run, policy: &Policy) -> Self {
+impl<'a> RankRequest<'a> {
+    pub fn new(run: &'a Run, policy: &Policy) -> Self {
         Self {
             spec: &run.spec,
             pool: run.spec.pool.as_ref(),
@@ -32,11 +32,11 @@ impl<'a> Ask<'a> {
                 .model
                 .as_deref()
                 .and_then(|model| cap_mib(policy, model)),
-            unheld_mib: match run.spec.gpu_share_milli {
+            driver_reserve_mib: match run.spec.gpu_share_milli {
                 Some(_) => policy.gpu_memory_reserve_mib,
                 None => 0,
             },
-            only: None,
+            only_model: None,
         }
     }
 
@@ -54,46 +54,46 @@ impl<'a> Ask<'a> {
     }
 
     /// What a run may be tried as in its first pool.
-    pub fn ways(state: &'a State, run: &'a Run) -> Vec<Self> {
-        Self::of(run, state.policy()).each_way(state)
+    pub fn variants(state: &'a State, run: &'a Run) -> Vec<Self> {
+        Self::new(run, state.policy()).split_by_model(state)
     }
 
     /// On one model after another where any line of the pool is for one.
-    pub fn each_way(self, state: &'a State) -> Vec<Self> {
-        let ask = self;
-        let is_by_model = ask.pool.is_some_and(|pool| {
+    pub fn split_by_model(self, state: &'a State) -> Vec<Self> {
+        let request = self;
+        let is_by_model = request.pool.is_some_and(|pool| {
             let mut tenants = state.tenants().values();
             tenants.any(|tenant| tenant.model_quotas.contains_key(pool))
         });
-        if !is_by_model || ask.devices() == 0 {
-            return vec![ask];
+        if !is_by_model || request.devices() == 0 {
+            return vec![request];
         }
         let mut models: Vec<&str> = state
             .nodes()
             .values()
-            .filter(|node| Some(&node.description.pool) == ask.pool)
+            .filter(|node| Some(&node.description.pool) == request.pool)
             .flat_map(|node| &node.description.devices)
-            .filter(|device| ask.accepts(device))
+            .filter(|device| request.accepts(device))
             .map(|device| device.model.as_str())
             .collect();
         models.sort_unstable();
         models.dedup();
-        let on = |model| Self {
-            only: Some(model),
-            ..ask.clone()
+        let for_model = |model| Self {
+            only_model: Some(model),
+            ..request.clone()
         };
-        models.into_iter().map(on).collect()
+        models.into_iter().map(for_model).collect()
     }
 
     /// The lines that bind it: those over all models, and those for the one it is tried on.
-    pub fn meters(&self, state: &State) -> Vec<Option<&'a str>> {
-        let mut meters = vec![None];
-        if let (Some(pool), Some(model)) = (self.pool, self.only)
-            && Tree::new(state.tenants(), pool, Some(model)).is_metered()
+    pub fn dimensions(&self, state: &State) -> Vec<Option<&'a str>> {
+        let mut dimensions = vec![None];
+        if let (Some(pool), Some(model)) = (self.pool, self.only_model)
+            && QuotaTree::new(state.tenants(), pool, Some(model)).has_entries()
         {
-            meters.push(Some(model));
+            dimensions.push(Some(model));
         }
-        meters
+        dimensions
     }
 
     /// Devices for each member.
@@ -111,23 +111,23 @@ impl<'a> Ask<'a> {
 
     /// Memory that it takes of a device.
     pub fn memory_mib(&self, device: &DeviceDescription) -> u64 {
-        let asked = match self.spec.gpu_memory_mib {
-            Some(asked) => asked,
+        let requested = match self.spec.gpu_memory_mib {
+            Some(requested) => requested,
             None => {
-                let to_share = u128::from(self.to_share_mib(device));
-                let part = to_share * u128::from(self.share_milli()) / 1000;
+                let allocatable = u128::from(self.allocatable_mib(device));
+                let part = allocatable * u128::from(self.share_milli()) / 1000;
                 u64::try_from(part).unwrap_or(u64::MAX)
             }
         };
         match self.cap_mib {
-            Some(cap) if cap < asked => cap,
-            _ => asked,
+            Some(cap) if cap < requested => cap,
+            _ => requested,
         }
     }
 
     /// What all who hold a device with it may hold of its memory together.
-    pub fn to_share_mib(&self, device: &DeviceDescription) -> u64 {
-        device.memory_mib.saturating_sub(self.unheld_mib)
+    pub fn allocatable_mib(&self, device: &DeviceDescription) -> u64 {
+        device.memory_mib.saturating_sub(self.driver_reserve_mib)
     }
 
     pub fn cpu_milli(&self) -> u64 {
@@ -145,20 +145,22 @@ impl<'a> Ask<'a> {
 
     /// Whether a device is of the model asked for: the very name, or its family without the memory.
     pub fn accepts(&self, device: &DeviceDescription) -> bool {
-        self.only.is_none_or(|only| device.model == only) && self.accepts_model(&device.model)
+        self.only_model
+            .is_none_or(|only_model| device.model == only_model)
+            && self.accepts_model(&device.model)
     }
 
     /// The same of a model's name.
     pub fn accepts_model(&self, model: &str) -> bool {
-        let Some(asked) = &self.spec.gpu_model else {
+        let Some(requested) = &self.spec.gpu_model else {
             return true;
         };
-        let (asked, model) = (asked.to_lowercase(), model.to_lowercase());
-        model == asked || model.starts_with(&format!("{asked}-"))
+        let (requested, model) = (requested.to_lowercase(), model.to_lowercase());
+        model == requested || model.starts_with(&format!("{requested}-"))
     }
 
     /// Why a node takes no member at all, whatever is free there.
-    pub fn why_never_on(&self, node: &Node) -> Option<&'static str> {
+    pub fn ineligibility_reason(&self, node: &Node) -> Option<&'static str> {
         let runtime = match self.spec.image {
             Some(_) => "docker",
             None => "process",
@@ -179,53 +181,57 @@ impl<'a> Ask<'a> {
         &self,
         node: &NodeName,
         device: &DeviceDescription,
-        books: &Books<'_>,
+        allocations: &Allocations<'_>,
     ) -> bool {
-        let (share, memory) = books.of_device(node, &device.id);
+        let (share, memory) = allocations.device_usage(node, &device.id);
         self.accepts(device)
-            && !books.is_withheld(node, &device.id)
+            && !allocations.is_withheld(node, &device.id)
             && share + self.share_milli() <= 1000
-            && memory + self.memory_mib(device) <= self.to_share_mib(device)
+            && memory + self.memory_mib(device) <= self.allocatable_mib(device)
     }
 
     /// Whether CPU and memory of a node suffice.
-    pub fn fits_host(&self, node: &Node, books: &Books<'_>) -> bool {
-        let (cpu, memory) = books.of_node(&node.description.name);
+    pub fn fits_host(&self, node: &Node, allocations: &Allocations<'_>) -> bool {
+        let (cpu, memory) = allocations.node_usage(&node.description.name);
         cpu + self.cpu_milli() <= node.description.cpu_milli
             && memory + self.node_memory_mib() <= node.description.memory_mib
     }
 
     /// Whether a member fits a node.
-    pub fn fits(&self, node: &Node, books: &Books<'_>) -> bool {
-        let with_room = node
+    pub fn fits(&self, node: &Node, allocations: &Allocations<'_>) -> bool {
+        let fitting_devices = node
             .description
             .devices
             .iter()
-            .filter(|device| self.fits_device(&node.description.name, device, books))
+            .filter(|device| self.fits_device(&node.description.name, device, allocations))
             .count();
-        self.why_never_on(node).is_none()
-            && self.fits_host(node, books)
-            && with_room as u64 >= self.devices()
+        self.ineligibility_reason(node).is_none()
+            && self.fits_host(node, allocations)
+            && fitting_devices as u64 >= self.devices()
     }
 
     /// The nodes on each of which a member fits.
-    pub fn fitting<'s>(&self, state: &'s State, books: &Books<'_>) -> Vec<&'s NodeName> {
+    pub fn fitting_nodes<'s>(
+        &self,
+        state: &'s State,
+        allocations: &Allocations<'_>,
+    ) -> Vec<&'s NodeName> {
         state
             .nodes()
             .values()
-            .filter(|node| self.fits(node, books))
+            .filter(|node| self.fits(node, allocations))
             .map(|node| &node.description.name)
             .collect()
     }
 
     /// What a member holds once it is on these devices.
-    pub fn holding<'d>(
+    pub fn allocation<'d>(
         &self,
         run: &Run,
         devices: impl IntoIterator<Item = &'d DeviceDescription>,
-    ) -> Holding {
+    ) -> Allocation {
         let devices: Vec<&DeviceDescription> = devices.into_iter().collect();
-        Holding {
+        Allocation {
             run: run.id,
             models: devices
                 .iter()

@@ -29,26 +29,34 @@ mod violation;
 
 pub use violation::Violation;
 
-use allocations::Books;
+use allocations::Allocations;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use coordinator_scheduler::Plan;
-use preemptors::Claims;
+use preemptors::PendingPreemptions;
 
 /// Everything that is wrong with a plan made for this state at this time; empty: it is right.
-pub fn judge(state: &State, plan: &Plan, now_us: u64) -> Vec<Violation> {
-    let before = Books::of(state);
-    let claims = Claims::of(state, &before, &|_| false);
+pub fn check_plan(state: &State, plan: &Plan, now_us: u64) -> Vec<Violation> {
+    let before = Allocations::from_state(state);
+    let pending = PendingPreemptions::from_state(state, &before, &|_| false);
     let mut violations = Vec::new();
-    let placed = placements::judge(state, &before, plan, &claims, &mut violations);
+    let placed = placements::check(state, &before, plan, &pending, &mut violations);
     // What is stopping for a claimant that starts in this very plan is there for the next.
     let has_started = |run: &Run| {
         let pool = run.spec.pool.as_ref();
         pool.is_some_and(|pool| placed.is_in(run, pool))
     };
-    let claims = Claims::of(state, &placed.with_claimants_alone(state), &has_started);
-    preemptions::judge(state, &placed.books, plan, &claims, now_us, &mut violations);
-    reservations::judge(state, plan, &placed.books, now_us, &mut violations);
-    completeness::judge(state, plan, &placed, &claims, &mut violations);
+    let pending =
+        PendingPreemptions::from_state(state, &placed.with_preemptors_only(state), &has_started);
+    preemptions::check(
+        state,
+        &placed.allocations,
+        plan,
+        &pending,
+        now_us,
+        &mut violations,
+    );
+    reservations::check(state, plan, &placed.allocations, now_us, &mut violations);
+    completeness::check(state, plan, &placed, &pending, &mut violations);
     violations
 }

@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The members that have found a node.
 #[derive(Debug, Clone, Default)]
-pub struct Seats<'a> {
+pub struct NodeMatching<'a> {
     /// The nodes that would do, by seat.
-    open: Vec<Vec<&'a NodeName>>,
-    taken: BTreeMap<&'a NodeName, usize>,
+    candidates: Vec<Vec<&'a NodeName>>,
+    matched: BTreeMap<&'a NodeName, usize>,
 }
 
-impl<'a> Seats<'a> {
+impl<'a> NodeMatching<'a> {
     /// Finds each of so many members a node among these, or leaves everything as it was.
-    pub fn seat_all(&mut self, members: usize, fitting: &[&'a NodeName]) -> bool {
+    pub fn try_assign(&mut self, ranks: usize, fitting: &[&'a NodeName]) -> bool {
         let before = self.clone();
-        for _ in 0..members {
-            self.open.push(fitting.to_vec());
-            if !self.seat(self.open.len() - 1, &mut BTreeSet::new()) {
+        for _ in 0..ranks {
+            self.candidates.push(fitting.to_vec());
+            if !self.augment(self.candidates.len() - 1, &mut BTreeSet::new()) {
                 *self = before;
                 return false;
             }
@@ -26,17 +26,17 @@ impl<'a> Seats<'a> {
         true
     }
 
-    fn seat(&mut self, seat: usize, tried: &mut BTreeSet<&'a NodeName>) -> bool {
-        for node in self.open[seat].clone() {
-            if !tried.insert(node) {
+    fn augment(&mut self, rank: usize, visited: &mut BTreeSet<&'a NodeName>) -> bool {
+        for node in self.candidates[rank].clone() {
+            if !visited.insert(node) {
                 continue;
             }
-            let moves = match self.taken.get(node).copied() {
+            let is_available = match self.matched.get(node).copied() {
                 None => true,
-                Some(other) => self.seat(other, tried),
+                Some(other) => self.augment(other, visited),
             };
-            if moves {
-                self.taken.insert(node, seat);
+            if is_available {
+                self.matched.insert(node, rank);
                 return true;
             }
         }

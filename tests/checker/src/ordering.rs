@@ -2,35 +2,36 @@
 //! who was submitted first. Who stands before and asks for no more is not passed by.
 
 use crate::Violation;
-use crate::allocations::Placed;
+use crate::allocations::AppliedPlacements;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::{PoolName, PoolOrder, WorkloadSpec};
 
 /// Judges whether somebody was placed in a pool before a run that has found no room there and stands
 /// before them.
-pub fn judge(
+pub fn check(
     state: &State,
     run: &Run,
     (choice, pool): (usize, &PoolName),
-    placed: &Placed<'_>,
+    placed: &AppliedPlacements<'_>,
     violations: &mut Vec<Violation>,
 ) {
-    let by = placed.choices.iter().find_map(|(id, others)| {
+    let by = placed.choices.iter().find_map(|(id, other_choice)| {
         let other = state.runs().get(id)?;
-        let is_passed = !other.has_claim
+        let is_overtaken = !other.has_claim
             && run.tenant == other.tenant
             && placed.is_in(other, pool)
-            && (choice < *others || choice == *others && stands_before(state, pool, run, other))
-            && asks_no_more(run, other);
-        is_passed.then_some(other.id)
+            && (choice < *other_choice
+                || choice == *other_choice && is_ahead_of(state, pool, run, other))
+            && requests_no_more(run, other);
+        is_overtaken.then_some(other.id)
     });
     if let Some(by) = by {
-        violations.push(Violation::PassedOver { run: run.id, by });
+        violations.push(Violation::Overtaken { run: run.id, by });
     }
 }
 
-fn stands_before(state: &State, pool: &PoolName, run: &Run, other: &Run) -> bool {
+fn is_ahead_of(state: &State, pool: &PoolName, run: &Run, other: &Run) -> bool {
     let order = state
         .pools()
         .get(pool)
@@ -42,14 +43,14 @@ fn stands_before(state: &State, pool: &PoolName, run: &Run, other: &Run) -> bool
 }
 
 /// Whether wherever and whenever the other may start, the run might have instead.
-fn asks_no_more(run: &Run, other: &Run) -> bool {
+fn requests_no_more(run: &Run, other: &Run) -> bool {
     let (a, b) = (&run.spec, &other.spec);
     let gpus = |spec: &WorkloadSpec| match spec.gpu_share_milli {
         Some(_) => 1,
         None => spec.gpus.unwrap_or(0),
     };
     // What it may be given beside reservations depends on how long it may run.
-    let leaves_by_then = match (a.time_limit_ms, b.time_limit_ms) {
+    let ends_no_later = match (a.time_limit_ms, b.time_limit_ms) {
         (_, None) => true,
         (None, Some(_)) => false,
         (Some(a), Some(b)) => a <= b,
@@ -63,5 +64,5 @@ fn asks_no_more(run: &Run, other: &Run) -> bool {
         && a.nodes <= b.nodes
         && a.cpu_milli.unwrap_or(0) <= b.cpu_milli.unwrap_or(0)
         && a.memory_mib.unwrap_or(0) <= b.memory_mib.unwrap_or(0)
-        && leaves_by_then
+        && ends_no_later
 }

@@ -1,9 +1,9 @@
 //! Every placement beside what is held and what the plan gave before it.
 
-use crate::allocations::{Books, Placed};
-use crate::eligibility::why_not;
-use crate::fit::Ask;
-use crate::preemptors::Claims;
+use crate::allocations::{Allocations, AppliedPlacements};
+use crate::eligibility::check_quota;
+use crate::fit::RankRequest;
+use crate::preemptors::PendingPreemptions;
 use crate::{Violation, topology};
 use coordinator_admission::DeviceDescription;
 use coordinator_core::placement::Placement;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Which of its run's pools a placement is in, by its first node; the first where it is in none of them.
 fn choice(state: &State, run: &Run, placement: &Placement) -> usize {
     let first = placement.members.first();
-    let node = first.and_then(|member| state.nodes().get(&member.node));
+    let node = first.and_then(|rank| state.nodes().get(&rank.node));
     node.and_then(|node| {
         let mut pools = run.spec.pools();
         pools.position(|pool| *pool == node.description.pool)
@@ -25,60 +25,60 @@ fn choice(state: &State, run: &Run, placement: &Placement) -> usize {
 }
 
 /// Judges placements one after another.
-pub fn judge<'a>(
+pub fn check<'a>(
     state: &'a State,
-    before: &Books<'a>,
+    before: &Allocations<'a>,
     plan: &Plan,
-    claims: &Claims<'_>,
+    pending: &PendingPreemptions<'_>,
     violations: &mut Vec<Violation>,
-) -> Placed<'a> {
+) -> AppliedPlacements<'a> {
     // Whether nothing is kept for anybody, so that each could have had any room.
-    let is_free_choice = plan.reservations.is_empty() && claims.awaited.is_empty();
-    let mut placed = Placed {
-        books: before.clone(),
+    let is_unconstrained = plan.reservations.is_empty() && pending.preemptors.is_empty();
+    let mut placed = AppliedPlacements {
+        allocations: before.clone(),
         runs: BTreeMap::new(),
         choices: BTreeMap::new(),
     };
     for placement in &plan.placements {
         let run = state.runs().get(&placement.run);
         let Some(run) = run.filter(|run| run.phase == RunPhase::Queued) else {
-            violations.push(Violation::NotWaiting { run: placement.run });
+            violations.push(Violation::NotQueued { run: placement.run });
             continue;
         };
         if placed.runs.contains_key(&run.id) {
             violations.push(Violation::PlacedTwice { run: run.id });
             continue;
         }
-        if crate::eligibility::is_held(state, run) {
-            violations.push(Violation::Held { run: run.id });
+        if crate::eligibility::is_blocked(state, run) {
+            violations.push(Violation::Blocked { run: run.id });
         }
-        judge_form(run, placement, violations);
+        check_well_formed(run, placement, violations);
         let choice = choice(state, run, placement);
-        let mut ask = Ask::of(run, state.policy());
+        let mut request = RankRequest::new(run, state.policy());
         if let Some(pool) = run.spec.pools().nth(choice) {
-            ask = ask.in_pool(pool);
+            request = request.in_pool(pool);
         }
-        let ways = ask.clone().each_way(state);
-        let any_model = ask;
-        let Some(ask) = as_planned(state, &ways, placement) else {
+        let variants = request.clone().split_by_model(state);
+        let any_model = request;
+        let Some(request) = matching_variant(state, &variants, placement) else {
             violations.push(Violation::MixedModels { run: run.id });
             continue;
         };
-        let borrows = judge_standing(state, run, ask, &placed.books, violations);
-        topology::judge(
+        let borrows = check_placement_quota(state, run, request, &placed.allocations, violations);
+        topology::check(
             state,
-            (run, ask),
+            (run, request),
             placement,
-            &placed.books,
+            &placed.allocations,
             &plan.reservations,
-            is_free_choice,
+            is_unconstrained,
             violations,
         );
-        judge_members(
+        check_ranks(
             state,
             (run, &any_model),
             placement,
-            &mut placed.books,
+            &mut placed.allocations,
             violations,
         );
         placed.runs.insert(run.id, borrows);
@@ -87,7 +87,7 @@ pub fn judge<'a>(
     placed
 }
 
-fn judge_form(run: &Run, placement: &Placement, violations: &mut Vec<Violation>) {
+fn check_well_formed(run: &Run, placement: &Placement, violations: &mut Vec<Violation>) {
     let next = run.attempts.len() as u64 + 1;
     if u64::from(placement.attempt) != next {
         violations.push(Violation::WrongAttempt {
@@ -100,57 +100,57 @@ fn judge_form(run: &Run, placement: &Placement, violations: &mut Vec<Violation>)
         violations.push(Violation::IncompleteGang {
             run: run.id,
             planned: placement.members.len(),
-            asked: run.spec.nodes,
+            requested: run.spec.nodes,
         });
     }
     let mut seen = BTreeSet::new();
-    for member in &placement.members {
-        if !seen.insert(&member.node) {
+    for rank in &placement.members {
+        if !seen.insert(&rank.node) {
             violations.push(Violation::SharedNode {
                 run: run.id,
-                node: member.node.clone(),
+                node: rank.node.clone(),
             });
         }
     }
 }
 
 /// The way in which it was tried: where it may be on one of several models, all of its devices are of one.
-fn as_planned<'w, 'a>(
+fn matching_variant<'w, 'a>(
     state: &State,
-    ways: &'w [Ask<'a>],
+    variants: &'w [RankRequest<'a>],
     placement: &Placement,
-) -> Option<&'w Ask<'a>> {
+) -> Option<&'w RankRequest<'a>> {
     let planned: Vec<&DeviceDescription> = placement
         .members
         .iter()
-        .filter_map(|member| Some((member, state.nodes().get(&member.node)?)))
-        .flat_map(|(member, node)| {
+        .filter_map(|rank| Some((rank, state.nodes().get(&rank.node)?)))
+        .flat_map(|(rank, node)| {
             let devices = node.description.devices.iter();
-            devices.filter(|device| member.devices.contains(&device.id))
+            devices.filter(|device| rank.devices.contains(&device.id))
         })
         .collect();
-    match ways {
+    match variants {
         // Whether a single way accepts them is judged by itself.
         [only] => Some(only),
-        _ => ways
+        _ => variants
             .iter()
-            .find(|ask| planned.iter().all(|device| ask.accepts(device))),
+            .find(|request| planned.iter().all(|device| request.accepts(device))),
     }
 }
 
 /// Whether it borrows; and whether it may hold so much more at all.
-fn judge_standing(
+fn check_placement_quota(
     state: &State,
     run: &Run,
-    ask: &Ask<'_>,
-    books: &Books<'_>,
+    request: &RankRequest<'_>,
+    allocations: &Allocations<'_>,
     violations: &mut Vec<Violation>,
 ) -> bool {
-    let used = |model: Option<&str>, name: &TenantName| match ask.pool() {
-        Some(pool) => books.used_milli(name, pool, model),
+    let used = |model: Option<&str>, name: &TenantName| match request.pool() {
+        Some(pool) => allocations.used_milli(name, pool, model),
         None => 0,
     };
-    match why_not(state, run, ask, books, &used, &used) {
+    match check_quota(state, run, request, allocations, &used, &used) {
         Ok(borrows) => borrows,
         Err(violation) => {
             violations.push(violation);
@@ -159,73 +159,73 @@ fn judge_standing(
     }
 }
 
-fn judge_members(
+fn check_ranks(
     state: &State,
-    (run, ask): (&Run, &Ask<'_>),
+    (run, request): (&Run, &RankRequest<'_>),
     placement: &Placement,
-    books: &mut Books<'_>,
+    allocations: &mut Allocations<'_>,
     violations: &mut Vec<Violation>,
 ) {
-    for member in &placement.members {
-        let name = &member.node;
+    for rank in &placement.members {
+        let name = &rank.node;
         let Some(node) = state.nodes().get(name) else {
             violations.push(Violation::WrongNode {
                 run: run.id,
                 node: name.clone(),
-                why: "it does not exist",
+                reason: "it does not exist",
             });
             continue;
         };
-        if let Some(why) = ask.why_never_on(node) {
+        if let Some(reason) = request.ineligibility_reason(node) {
             violations.push(Violation::WrongNode {
                 run: run.id,
                 node: name.clone(),
-                why,
+                reason,
             });
         }
         let devices: Vec<&DeviceDescription> = node
             .description
             .devices
             .iter()
-            .filter(|device| member.devices.contains(&device.id))
+            .filter(|device| rank.devices.contains(&device.id))
             .collect();
-        let (found, planned) = (devices.len() as u64, member.devices.len() as u64);
-        if found != ask.devices() || planned != ask.devices() {
+        let (found, planned) = (devices.len() as u64, rank.devices.len() as u64);
+        if found != request.devices() || planned != request.devices() {
             violations.push(Violation::WrongDevices {
                 run: run.id,
                 node: name.clone(),
                 found,
                 planned,
-                asked: ask.devices(),
+                requested: request.devices(),
             });
         }
         for device in &devices {
-            if !ask.accepts(device) {
+            if !request.accepts(device) {
                 violations.push(Violation::WrongModel {
                     run: run.id,
                     device: device.id.clone(),
                     model: device.model.clone(),
                 });
-            } else if !ask.fits_device(name, device, books) {
-                let (share, memory) = books.of_device(name, &device.id);
-                violations.push(Violation::DeviceOverfull {
+            } else if !request.fits_device(name, device, allocations) {
+                let (share, memory) = allocations.device_usage(name, &device.id);
+                violations.push(Violation::DeviceOvercommitted {
                     run: run.id,
                     device: device.id.clone(),
-                    share_milli: share + ask.share_milli(),
-                    memory_mib: memory.saturating_add(ask.memory_mib(device)),
-                    to_share_mib: ask.to_share_mib(device),
+                    share_milli: share + request.share_milli(),
+                    memory_mib: memory.saturating_add(request.memory_mib(device)),
+                    allocatable_mib: request.allocatable_mib(device),
                 });
             }
         }
-        if !ask.fits_host(node, books) {
-            let (cpu, memory) = books.of_node(name);
-            violations.push(Violation::NodeOverfull {
+        if !request.fits_host(node, allocations) {
+            let (cpu, memory) = allocations.node_usage(name);
+            violations.push(Violation::NodeOvercommitted {
                 run: run.id,
                 node: name.clone(),
-                cpu_milli: cpu.saturating_add(ask.cpu_milli()),
-                memory_mib: memory.saturating_add(ask.node_memory_mib()),
+                cpu_milli: cpu.saturating_add(request.cpu_milli()),
+                memory_mib: memory.saturating_add(request.node_memory_mib()),
             });
         }
-        books.add(name.clone(), ask.holding(run, devices));
+        allocations.add(name.clone(), request.allocation(run, devices));
     }
 }

@@ -1,12 +1,12 @@
 //! Who is stopped for whom: by what right, not too early, and never in vain.
 
-use crate::allocations::Books;
-use crate::completeness::reserved_from;
-use crate::eligibility::why_not;
-use crate::fit::Ask;
-use crate::matching::Seats;
-use crate::preemptors::Claims;
-use crate::quota_tree::Tree;
+use crate::allocations::Allocations;
+use crate::completeness::nodes_reserved_for_others;
+use crate::eligibility::check_quota;
+use crate::fit::RankRequest;
+use crate::matching::NodeMatching;
+use crate::preemptors::PendingPreemptions;
+use crate::quota_tree::QuotaTree;
 use crate::{Violation, time_sharing};
 use coordinator_core::placement::Preemption;
 use coordinator_core::runs::{Run, RunPhase};
@@ -17,23 +17,24 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One waiting run and those that the plan stops for it.
-struct Group<'a> {
-    claimant: &'a Run,
+struct VictimSet<'a> {
+    preemptor: &'a Run,
     victims: BTreeSet<RunId>,
 }
 
 /// Judges each preemption in order, then what each claimant's amount to.
-pub fn judge(
+pub fn check(
     state: &State,
-    books: &Books<'_>,
+    allocations: &Allocations<'_>,
     plan: &Plan,
-    claims: &Claims<'_>,
+    pending: &PendingPreemptions<'_>,
     now_us: u64,
     violations: &mut Vec<Violation>,
 ) {
-    let mut groups: Vec<Group<'_>> = Vec::new();
+    let mut groups: Vec<VictimSet<'_>> = Vec::new();
     for preemption in &plan.preemptions {
-        let Some((victim, claimant)) = judge_form(state, plan, preemption, now_us, violations)
+        let Some((victim, preemptor)) =
+            check_well_formed(state, plan, preemption, now_us, violations)
         else {
             continue;
         };
@@ -47,63 +48,79 @@ pub fn judge(
         }
         let others = groups
             .iter()
-            .map(|group| group.claimant)
-            .chain(claims.awaited.values().map(|(run, _)| *run))
-            .filter(|other| other.id != claimant.id);
-        let why = match &preemption.moves_to {
-            Some(node) => why_no_move(state, books, now_us, (claimant, victim), node),
-            None => why_no_right(state, books, now_us, (claimant, victim), others, &stopped),
+            .map(|group| group.preemptor)
+            .chain(pending.preemptors.values().map(|(run, _)| *run))
+            .filter(|other| other.id != preemptor.id);
+        let reason = match &preemption.moves_to {
+            Some(node) => migration_error(state, allocations, now_us, (preemptor, victim), node),
+            None => permission_error(
+                state,
+                allocations,
+                now_us,
+                (preemptor, victim),
+                others,
+                &stopped,
+            ),
         };
-        if let Some(why) = why {
-            violations.push(Violation::NoRight {
+        if let Some(reason) = reason {
+            violations.push(Violation::PreemptionNotPermitted {
                 run: victim.id,
-                claimant: claimant.id,
-                why,
+                preemptor: preemptor.id,
+                reason,
             });
         }
         match groups
             .iter_mut()
-            .find(|group| group.claimant.id == claimant.id)
+            .find(|group| group.preemptor.id == preemptor.id)
         {
             Some(group) => drop(group.victims.insert(victim.id)),
-            None => groups.push(Group {
-                claimant,
+            None => groups.push(VictimSet {
+                preemptor,
                 victims: BTreeSet::from([victim.id]),
             }),
         }
     }
     for position in 0..groups.len() {
-        let claimant = groups[position].claimant;
+        let preemptor = groups[position].preemptor;
         // Where it might be tried on several models, one is enough.
-        let mut found = Ask::ways(state, claimant)
+        let mut found = RankRequest::variants(state, preemptor)
             .into_iter()
-            .map(|ask| judge_need(state, books, plan, (&groups, position), &ask, claims));
+            .map(|request| {
+                check_victim_set(
+                    state,
+                    allocations,
+                    plan,
+                    (&groups, position),
+                    &request,
+                    pending,
+                )
+            });
         let first = found.next().unwrap_or_default();
         if !first.is_empty() && found.all(|found| !found.is_empty()) {
             violations.extend(first);
         }
     }
-    judge_together(state, books, &groups, claims, violations);
+    check_distinct_nodes(state, allocations, &groups, pending, violations);
 }
 
-fn judge_form<'a>(
+fn check_well_formed<'a>(
     state: &'a State,
     plan: &Plan,
     preemption: &Preemption,
     now_us: u64,
     violations: &mut Vec<Violation>,
 ) -> Option<(&'a Run, &'a Run)> {
-    let claimant = state.runs().get(&preemption.claimant).filter(|run| {
+    let preemptor = state.runs().get(&preemption.claimant).filter(|run| {
         let is_placed = plan
             .placements
             .iter()
             .any(|placement| placement.run == run.id);
         run.phase == RunPhase::Queued && !is_placed
     });
-    let Some(claimant) = claimant else {
-        violations.push(Violation::NoClaimant {
+    let Some(preemptor) = preemptor else {
+        violations.push(Violation::InvalidPreemptor {
             run: preemption.run,
-            claimant: preemption.claimant,
+            preemptor: preemption.claimant,
         });
         return None;
     };
@@ -124,11 +141,11 @@ fn judge_form<'a>(
         .last()
         .and_then(|attempt| state.nodes().get(&attempt.members.first()?.node))
         .map(|node| &node.description.pool);
-    if held_in != claimant.spec.pool.as_ref() {
+    if held_in != preemptor.spec.pool.as_ref() {
         violations.push(Violation::OtherPool {
             run: victim.id,
             pool: held_in.cloned(),
-            claimant: claimant.id,
+            preemptor: preemptor.id,
         });
         return None;
     }
@@ -142,68 +159,71 @@ fn judge_form<'a>(
     let exempt_until_us =
         placed_us.saturating_add(state.policy().minimum_run_ms.saturating_mul(1000));
     if exempt_until_us > now_us {
-        violations.push(Violation::TooYoung {
+        violations.push(Violation::WithinMinRunTime {
             run: victim.id,
             exempt_until_us,
         });
     }
-    Some((victim, claimant))
+    Some((victim, preemptor))
 }
 
 /// In a pool that shares time a run on one node moves for a larger one, if it has room elsewhere.
-fn why_no_move(
+fn migration_error(
     state: &State,
-    books: &Books<'_>,
+    allocations: &Allocations<'_>,
     now_us: u64,
-    (claimant, mover): (&Run, &Run),
+    (preemptor, victim): (&Run, &Run),
     to: &NodeName,
 ) -> Option<String> {
-    let (asks, holds) = (
-        Ask::of(claimant, state.policy()),
-        Ask::of(mover, state.policy()),
+    let (preemptor_request, victim_request) = (
+        RankRequest::new(preemptor, state.policy()),
+        RankRequest::new(victim, state.policy()),
     );
-    let member_milli = asks.devices() * asks.share_milli();
-    let why = if time_sharing::compare_across(state, claimant, mover, now_us).is_none() {
+    let rank_milli = preemptor_request.devices() * preemptor_request.share_milli();
+    let reason = if time_sharing::compare_across(state, preemptor, victim, now_us).is_none() {
         "its pool moves no runs"
-    } else if !time_sharing::may_restart(state, mover) {
+    } else if !time_sharing::may_restart(state, victim) {
         "it has no checkpoint"
-    } else if mover.spec.nodes > 1 || holds.total_milli() >= member_milli {
+    } else if victim.spec.nodes > 1 || victim_request.total_milli() >= rank_milli {
         "it is no smaller than a member of the other"
-    } else if !holds.fitting(state, books).contains(&to) {
+    } else if !victim_request
+        .fitting_nodes(state, allocations)
+        .contains(&to)
+    {
         "it has no room where it is to go"
     } else {
         return None;
     };
-    Some(why.to_owned())
+    Some(reason.to_owned())
 }
 
 /// Within a tenant a higher priority of a class that may takes, or an earlier level where the pool shares time;
 /// from another tenant the owner of what it borrows, and who has less of what is lent; where the pool shares time, an
 /// earlier level has whatever is borrowed, and a later one nothing.
 /// Whoever stops is counted as gone, and whoever that is for as being there.
-fn why_no_right<'a>(
+fn permission_error<'a>(
     state: &State,
-    books: &Books<'_>,
+    allocations: &Allocations<'_>,
     now_us: u64,
-    (claimant, victim): (&Run, &Run),
+    (preemptor, victim): (&Run, &Run),
     others: impl Iterator<Item = &'a Run>,
     stopped: &BTreeSet<RunId>,
 ) -> Option<String> {
-    if claimant.tenant == victim.tenant {
-        if claimant.spec.never_preempts {
+    if preemptor.tenant == victim.tenant {
+        if preemptor.spec.never_preempts {
             return Some("its class stops nobody of its tenant".to_owned());
         }
-        let (asks, holds) = (claimant.spec.priority, victim.spec.priority);
-        let may = asks > holds
-            || asks == holds
+        let (preemptor_priority, victim_priority) = (preemptor.spec.priority, victim.spec.priority);
+        let may = preemptor_priority > victim_priority
+            || preemptor_priority == victim_priority
                 && time_sharing::may_restart(state, victim)
-                && time_sharing::compare(state, claimant, victim, now_us) == Some(Ordering::Less);
-        return (!may).then(|| format!("priority {asks} against {holds}"));
+                && time_sharing::compare(state, preemptor, victim, now_us) == Some(Ordering::Less);
+        return (!may).then(|| format!("priority {preemptor_priority} against {victim_priority}"));
     }
-    let pool = claimant.spec.pool.as_ref()?;
-    let tree = Tree::new(state.tenants(), pool, None);
+    let pool = preemptor.spec.pool.as_ref()?;
+    let tree = QuotaTree::new(state.tenants(), pool, None);
     // One that awaits others' end may be given more victims by this plan, and asks for no more by that.
-    let claimed: BTreeMap<RunId, &Run> = others
+    let other_preemptors: BTreeMap<RunId, &Run> = others
         .filter(|run| run.spec.pool.as_ref() == Some(pool))
         .map(|run| (run.id, run))
         .collect();
@@ -220,84 +240,88 @@ fn why_no_right<'a>(
         .map(|run| run.id)
         .chain(stopped.iter().copied())
         .collect();
-    let rest = books.without(&leaving);
+    let rest = allocations.without(&leaving);
     let staying = |model: Option<&str>, name: &TenantName| rest.used_milli(name, pool, model);
     // Which of the models that others accept they will hold nobody knows: what could be is left out.
-    let with_claims = |model: Option<&str>, name: &TenantName| {
-        let more = claimed
+    let with_preemptors = |model: Option<&str>, name: &TenantName| {
+        let more = other_preemptors
             .values()
             .filter(|run| model.is_none() && tree.is_below(&run.tenant, name))
-            .map(|run| Ask::of(run, state.policy()).total_milli());
+            .map(|run| RankRequest::new(run, state.policy()).total_milli());
         staying(model, name) + more.sum::<u64>()
     };
-    let (owner, borrower) = (&claimant.tenant, &victim.tenant);
-    let by_level = time_sharing::compare_across(state, claimant, victim, now_us);
-    let mut why = None;
-    for ask in Ask::ways(state, claimant) {
-        let meters = ask.meters(state);
-        let back_milli = books.run_milli(victim.id);
-        let makes_even = meters.iter().all(|by| {
-            let holds_model = by.is_none_or(|model| books.holds_model(victim.id, model));
-            let tree = Tree::new(state.tenants(), pool, *by);
+    let (owner, borrower) = (&preemptor.tenant, &victim.tenant);
+    let by_level = time_sharing::compare_across(state, preemptor, victim, now_us);
+    let mut reason = None;
+    for request in RankRequest::variants(state, preemptor) {
+        let dimensions = request.dimensions(state);
+        let victim_milli = allocations.run_milli(victim.id);
+        let is_fair_share = dimensions.iter().all(|by| {
+            let holds_model = by.is_none_or(|model| allocations.holds_model(victim.id, model));
+            let tree = QuotaTree::new(state.tenants(), pool, *by);
             holds_model
-                && tree.makes_even(
-                    (owner, ask.total_milli()),
-                    (borrower, back_milli),
-                    &|name| with_claims(*by, name),
+                && tree.is_fair_share(
+                    (owner, request.total_milli()),
+                    (borrower, victim_milli),
+                    &|name| with_preemptors(*by, name),
                     &|name| staying(*by, name),
                     by_level == Some(Ordering::Less) && time_sharing::may_restart(state, victim),
                 )
         });
-        if claimant.spec.preemptible && makes_even && by_level != Some(Ordering::Greater) {
+        if preemptor.spec.preemptible && is_fair_share && by_level != Some(Ordering::Greater) {
             return None;
         }
-        for by in &meters {
-            if by.is_some_and(|model| !books.holds_model(victim.id, model)) {
+        for by in &dimensions {
+            if by.is_some_and(|model| !allocations.holds_model(victim.id, model)) {
                 continue;
             }
-            let asked = ask.total_milli();
-            let tree = Tree::new(state.tenants(), pool, *by);
-            let denied = tree.why_not_reclaim(
+            let requested = request.total_milli();
+            let tree = QuotaTree::new(state.tenants(), pool, *by);
+            let denied = tree.reclaim_error(
                 owner,
-                asked,
+                requested,
                 borrower,
-                &|name| with_claims(*by, name),
+                &|name| with_preemptors(*by, name),
                 &|name| staying(*by, name),
             );
-            let is_within = meters.iter().filter(|other| *other != by).all(|other| {
-                let tree = Tree::new(state.tenants(), pool, *other);
-                tree.is_within_beside(owner, asked, borrower, &|name| with_claims(*other, name))
+            let is_within = dimensions.iter().filter(|other| *other != by).all(|other| {
+                let tree = QuotaTree::new(state.tenants(), pool, *other);
+                tree.stays_within_guarantee(owner, requested, borrower, &|name| {
+                    with_preemptors(*other, name)
+                })
             });
             match denied {
                 None if is_within => return None,
-                None => why = Some(format!("{owner} is not within its own beside {by:?}")),
-                denied => why = why.or(denied),
+                None => reason = Some(format!("{owner} is not within its own beside {by:?}")),
+                denied => reason = reason.or(denied),
             }
         }
     }
-    why.or(Some("no model will do".to_owned()))
+    reason.or(Some("no model will do".to_owned()))
 }
 
 /// With all of its victims gone a claimant fits and stands, and without any one of them it does not.
-fn judge_need(
+fn check_victim_set(
     state: &State,
-    books: &Books<'_>,
+    allocations: &Allocations<'_>,
     plan: &Plan,
-    (groups, position): (&[Group<'_>], usize),
-    ask: &Ask<'_>,
-    claims: &Claims<'_>,
+    (groups, position): (&[VictimSet<'_>], usize),
+    request: &RankRequest<'_>,
+    pending: &PendingPreemptions<'_>,
 ) -> Vec<Violation> {
     let mut violations = Vec::new();
     let group = &groups[position];
-    let claimant = group.claimant;
-    let members = claimant.spec.nodes;
-    let gone: BTreeSet<RunId> = claims.leaving.union(&group.victims).copied().collect();
-    let fitting = ask.fitting(state, &books.without(&gone)).len();
-    if fitting < members as usize {
-        violations.push(Violation::StoppedInVain {
-            claimant: claimant.id,
+    let preemptor = group.preemptor;
+    let ranks = preemptor.spec.nodes;
+    let gone: BTreeSet<RunId> = pending.leaving.union(&group.victims).copied().collect();
+    let fitting = request
+        .fitting_nodes(state, &allocations.without(&gone))
+        .len();
+    if fitting < ranks as usize {
+        violations.push(Violation::InsufficientVictims {
+            preemptor: preemptor.id,
             fitting,
-            members,
+            ranks,
         });
         return violations;
     }
@@ -308,44 +332,60 @@ fn judge_need(
     let all_gone: BTreeSet<RunId> = gone.union(&before).copied().collect();
     let earlier: Vec<&Run> = groups[..position]
         .iter()
-        .map(|group| group.claimant)
+        .map(|group| group.preemptor)
         .collect();
-    let tried = (claimant, ask);
-    let why = why_not_standing(state, books, tried, &earlier, &all_gone, claims, &will_hold);
-    if let Some(why) = why {
-        violations.push(Violation::WouldNotStand {
-            claimant: claimant.id,
-            why,
+    let candidate = (preemptor, request);
+    let reason = quota_error_after(
+        state,
+        allocations,
+        candidate,
+        &earlier,
+        &all_gone,
+        pending,
+        &will_hold,
+    );
+    if let Some(reason) = reason {
+        violations.push(Violation::PreemptorOverQuota {
+            preemptor: preemptor.id,
+            reason,
         });
         return violations;
     }
     // However the others' members are laid out, they take no more nodes than they have members.
-    let of_others: usize = groups
+    let other_ranks: usize = groups
         .iter()
-        .map(|group| group.claimant)
-        .chain(claims.awaited.values().map(|(run, _)| *run))
-        .filter(|run| run.id != claimant.id && run.spec.pool == claimant.spec.pool)
+        .map(|group| group.preemptor)
+        .chain(pending.preemptors.values().map(|(run, _)| *run))
+        .filter(|run| run.id != preemptor.id && run.spec.pool == preemptor.spec.pool)
         .map(|run| run.spec.nodes as usize)
         .sum();
-    let reserved = reserved_from(claimant, plan);
+    let reserved = nodes_reserved_for_others(preemptor, plan);
     for victim in &group.victims {
         let others_gone: BTreeSet<RunId> =
             gone.iter().copied().filter(|run| run != victim).collect();
-        let mut fitting = ask.fitting(state, &books.without(&others_gone));
+        let mut fitting = request.fitting_nodes(state, &allocations.without(&others_gone));
         fitting.retain(|node| !reserved.contains(node));
         let fitting = fitting.len();
-        if fitting < of_others + members as usize {
+        if fitting < other_ranks + ranks as usize {
             continue;
         }
         let mut all_gone = all_gone.clone();
         all_gone.remove(victim);
-        let why = why_not_standing(state, books, tried, &earlier, &all_gone, claims, &may_hold);
-        if why.is_none() {
-            violations.push(Violation::NeedlessVictim {
+        let reason = quota_error_after(
+            state,
+            allocations,
+            candidate,
+            &earlier,
+            &all_gone,
+            pending,
+            &may_hold,
+        );
+        if reason.is_none() {
+            violations.push(Violation::UnnecessaryVictim {
                 run: *victim,
-                claimant: claimant.id,
+                preemptor: preemptor.id,
                 fitting,
-                members,
+                ranks,
             });
         }
     }
@@ -355,74 +395,74 @@ fn judge_need(
 /// Whether a run that is to start will hold devices of this model: of several it will be on one, and which is
 /// not known. Only what is certain speaks against stopping somebody for one behind it.
 fn will_hold(state: &State, run: &Run, model: &str) -> bool {
-    let mut ways = Ask::ways(state, run).into_iter();
-    let first = ways.next();
-    ways.next().is_none() && first.is_some_and(|ask| ask.accepts_model(model))
+    let mut variants = RankRequest::variants(state, run).into_iter();
+    let first = variants.next();
+    variants.next().is_none() && first.is_some_and(|request| request.accepts_model(model))
 }
 
 /// Whether it may come to: what is possible is reason enough to stop another.
 fn may_hold(state: &State, run: &Run, model: &str) -> bool {
-    Ask::of(run, state.policy()).accepts_model(model)
+    RankRequest::new(run, state.policy()).accepts_model(model)
 }
 
 /// What would hold a claimant up once these have gone, and those that go before it have started: by whether
 /// such a one counts on a model.
-fn why_not_standing(
+fn quota_error_after(
     state: &State,
-    books: &Books<'_>,
-    (claimant, ask): (&Run, &Ask<'_>),
+    allocations: &Allocations<'_>,
+    (preemptor, request): (&Run, &RankRequest<'_>),
     earlier: &[&Run],
     gone: &BTreeSet<RunId>,
-    claims: &Claims<'_>,
+    pending: &PendingPreemptions<'_>,
     holds: &dyn Fn(&State, &Run, &str) -> bool,
 ) -> Option<String> {
-    let pool = claimant.spec.pool.as_ref()?;
-    let tree = Tree::new(state.tenants(), pool, None);
-    let awaited = claims
-        .awaited
+    let pool = preemptor.spec.pool.as_ref()?;
+    let tree = QuotaTree::new(state.tenants(), pool, None);
+    let preemptors = pending
+        .preemptors
         .values()
-        .filter(|(run, _)| run.id != claimant.id);
+        .filter(|(run, _)| run.id != preemptor.id);
     let mut gone = gone.clone();
     gone.extend(
-        awaited
+        preemptors
             .clone()
             .flat_map(|(_, victims)| victims.iter().copied()),
     );
-    let mut first: BTreeMap<RunId, &Run> = awaited.map(|(run, _)| (run.id, *run)).collect();
+    let mut first: BTreeMap<RunId, &Run> = preemptors.map(|(run, _)| (run.id, *run)).collect();
     first.extend(earlier.iter().map(|run| (run.id, *run)));
-    let rest = books.without(&gone);
-    let asked = |run: &Run| Ask::of(run, state.policy()).total_milli();
+    let rest = allocations.without(&gone);
+    let requested = |run: &Run| RankRequest::new(run, state.policy()).total_milli();
     let granted = |model: Option<&str>, name: &TenantName| rest.used_milli(name, pool, model);
     let used = |model: Option<&str>, name: &TenantName| {
         let started = first
             .values()
             .filter(|run| run.spec.pool.as_ref() == Some(pool) && tree.is_below(&run.tenant, name))
             .filter(|run| model.is_none_or(|model| holds(state, run, model)))
-            .map(|run| asked(run));
+            .map(|run| requested(run));
         granted(model, name) + started.sum::<u64>()
     };
-    why_not(state, claimant, ask, &rest, &used, &granted)
+    check_quota(state, preemptor, request, &rest, &used, &granted)
         .err()
         .map(|violation| format!("{violation:?}"))
 }
 
 /// All claimants of the plan find nodes of their own, none of which two of them have to share.
-fn judge_together(
+fn check_distinct_nodes(
     state: &State,
-    books: &Books<'_>,
-    groups: &[Group<'_>],
-    claims: &Claims<'_>,
+    allocations: &Allocations<'_>,
+    groups: &[VictimSet<'_>],
+    pending: &PendingPreemptions<'_>,
     violations: &mut Vec<Violation>,
 ) {
-    let mut seats = Seats::default();
+    let mut matching = NodeMatching::default();
     for group in groups {
-        let gone: BTreeSet<RunId> = claims.leaving.union(&group.victims).copied().collect();
-        let ask = Ask::of(group.claimant, state.policy());
-        let fitting = ask.fitting(state, &books.without(&gone));
-        let members = group.claimant.spec.nodes as usize;
-        if fitting.len() >= members && !seats.seat_all(members, &fitting) {
-            violations.push(Violation::ClaimsCollide {
-                claimant: group.claimant.id,
+        let gone: BTreeSet<RunId> = pending.leaving.union(&group.victims).copied().collect();
+        let request = RankRequest::new(group.preemptor, state.policy());
+        let fitting = request.fitting_nodes(state, &allocations.without(&gone));
+        let ranks = group.preemptor.spec.nodes as usize;
+        if fitting.len() >= ranks && !matching.try_assign(ranks, &fitting) {
+            violations.push(Violation::PreemptorsConflict {
+                preemptor: group.preemptor.id,
             });
             return;
         }

@@ -5,11 +5,11 @@ use platform_spec::{PoolName, TenantName};
 use std::collections::BTreeMap;
 
 /// What tenants hold, themselves and all below them.
-pub type Used<'u> = &'u dyn Fn(&TenantName) -> u64;
+pub type UsageFn<'u> = &'u dyn Fn(&TenantName) -> u64;
 
 /// The tenants as one pool sees them.
 #[derive(Clone, Copy)]
-pub struct Tree<'a> {
+pub struct QuotaTree<'a> {
     tenants: &'a BTreeMap<TenantName, Tenant>,
     pool: &'a PoolName,
     /// The lines for this model; absent: those over all.
@@ -18,7 +18,7 @@ pub struct Tree<'a> {
 
 /// Where one more grant would put a tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub enum QuotaStatus {
     Guaranteed,
     /// So many thousandths are above the guarantee.
     Borrows(u64),
@@ -29,7 +29,7 @@ pub enum Standing {
     },
 }
 
-impl<'a> Tree<'a> {
+impl<'a> QuotaTree<'a> {
     pub fn new(
         tenants: &'a BTreeMap<TenantName, Tenant>,
         pool: &'a PoolName,
@@ -64,7 +64,7 @@ impl<'a> Tree<'a> {
         tenant == above || self.path(tenant).contains(&above)
     }
 
-    fn line(&self, tenant: &TenantName) -> Option<&'a Quota> {
+    fn entry(&self, tenant: &TenantName) -> Option<&'a Quota> {
         let tenant = self.tenants.get(tenant)?;
         match self.model {
             None => tenant.quotas.get(self.pool),
@@ -72,27 +72,28 @@ impl<'a> Tree<'a> {
         }
     }
 
-    pub fn is_metered(&self) -> bool {
+    pub fn has_entries(&self) -> bool {
         self.tenants
             .keys()
-            .any(|tenant| self.line(tenant).is_some())
+            .any(|tenant| self.entry(tenant).is_some())
     }
 
     /// The first of these that has a line.
-    fn first_line(&self, path: &[&'a TenantName]) -> Option<(&'a TenantName, &'a Quota)> {
-        path.iter().find_map(|name| Some((*name, self.line(name)?)))
+    fn nearest_entry(&self, path: &[&'a TenantName]) -> Option<(&'a TenantName, &'a Quota)> {
+        path.iter()
+            .find_map(|name| Some((*name, self.entry(name)?)))
     }
 
     /// What a line leaves those who have none of their own below it, and what they hold.
-    fn rest(&self, owner: &TenantName, line: &Quota, used: Used<'_>) -> (u64, u64) {
-        let (mut left, mut held) = (line.quota_milli, used(owner));
+    fn unassigned_quota(&self, owner: &TenantName, entry: &Quota, used: UsageFn<'_>) -> (u64, u64) {
+        let (mut left, mut held) = (entry.quota_milli, used(owner));
         for below in self.tenants.keys().filter(|name| *name != owner) {
-            let Some(lower) = self.line(below) else {
+            let Some(lower) = self.entry(below) else {
                 continue;
             };
             let above = &self.path(below)[1..];
             if self
-                .first_line(above)
+                .nearest_entry(above)
                 .is_some_and(|(nearest, _)| nearest == owner)
             {
                 left = left.saturating_sub(lower.quota_milli);
@@ -103,58 +104,63 @@ impl<'a> Tree<'a> {
     }
 
     /// Where so much more would put a tenant.
-    pub fn standing(&self, tenant: &TenantName, asked_milli: u64, used: Used<'_>) -> Standing {
-        if asked_milli == 0 || !self.is_metered() {
-            return Standing::Guaranteed;
+    pub fn status_after(
+        &self,
+        tenant: &TenantName,
+        requested_milli: u64,
+        used: UsageFn<'_>,
+    ) -> QuotaStatus {
+        if requested_milli == 0 || !self.has_entries() {
+            return QuotaStatus::Guaranteed;
         }
         let path = self.path(tenant);
         for above in &path {
-            let limit = self.line(above).and_then(|line| line.limit_milli);
+            let limit = self.entry(above).and_then(|entry| entry.limit_milli);
             if let Some(limit_milli) = limit
-                && used(above) + asked_milli > limit_milli
+                && used(above) + requested_milli > limit_milli
             {
-                return Standing::OverLimit {
+                return QuotaStatus::OverLimit {
                     tenant: (*above).clone(),
                     used_milli: used(above),
                     limit_milli,
                 };
             }
         }
-        let Some((owner, line)) = self.first_line(&path) else {
-            return Standing::Borrows(asked_milli);
+        let Some((owner, entry)) = self.nearest_entry(&path) else {
+            return QuotaStatus::Borrows(requested_milli);
         };
-        let above_line = (used(owner) + asked_milli).saturating_sub(line.quota_milli);
-        let (left, held) = self.rest(owner, line, used);
-        let above_rest = (held + asked_milli).saturating_sub(left);
-        match above_line.max(above_rest).min(asked_milli) {
-            0 => Standing::Guaranteed,
-            milli => Standing::Borrows(milli),
+        let above_quota = (used(owner) + requested_milli).saturating_sub(entry.quota_milli);
+        let (left, held) = self.unassigned_quota(owner, entry, used);
+        let above_unassigned = (held + requested_milli).saturating_sub(left);
+        match above_quota.max(above_unassigned).min(requested_milli) {
+            0 => QuotaStatus::Guaranteed,
+            milli => QuotaStatus::Borrows(milli),
         }
     }
 
     /// Idle quota that its owners keep from a tenant.
-    pub fn kept_from_milli(&self, tenant: &TenantName, used: Used<'_>) -> u64 {
+    pub fn unlendable_milli(&self, tenant: &TenantName, used: UsageFn<'_>) -> u64 {
         let own = self.path(tenant);
         self.tenants
             .values()
             .filter(|top| top.parent.is_none())
-            .map(|top| self.kept_in(top, &own, used))
+            .map(|top| self.unlendable_in(top, &own, used))
             .sum()
     }
 
-    fn kept_in(&self, branch: &Tenant, own: &[&TenantName], used: Used<'_>) -> u64 {
+    fn unlendable_in(&self, branch: &Tenant, own: &[&TenantName], used: UsageFn<'_>) -> u64 {
         let below: u64 = self
             .tenants
             .values()
             .filter(|child| child.parent.as_ref() == Some(&branch.name))
-            .map(|child| self.kept_in(child, own, used))
+            .map(|child| self.unlendable_in(child, own, used))
             .sum();
         if own.contains(&&branch.name) {
             return below;
         }
-        let kept = match self.line(&branch.name) {
-            Some(line) => match line.lend_milli {
-                Some(lend) => line
+        let unlendable = match self.entry(&branch.name) {
+            Some(entry) => match entry.lend_milli {
+                Some(lend) => entry
                     .quota_milli
                     .saturating_sub(lend)
                     .saturating_sub(used(&branch.name)),
@@ -162,29 +168,30 @@ impl<'a> Tree<'a> {
             },
             None => 0,
         };
-        kept.max(below)
+        unlendable.max(below)
     }
 
     /// Whether an owner that takes back by other lines than these is within its own here: its lines up
     /// to the tenant above both; without any, what is left there to such, if the other has a line.
-    pub fn is_within_beside(
+    pub fn stays_within_guarantee(
         &self,
         owner: &TenantName,
-        asked_milli: u64,
+        requested_milli: u64,
         borrower: &TenantName,
-        with_claims: Used<'_>,
+        with_preemptors: UsageFn<'_>,
     ) -> bool {
         let (up, down) = (self.path(owner), self.path(borrower));
         let mut own = up.iter().filter(|name| !down.contains(name));
-        let has_line = |name: &&&TenantName| self.line(name).is_some();
-        if own.clone().any(|name| has_line(&name)) {
+        let has_entry = |name: &&&TenantName| self.entry(name).is_some();
+        if own.clone().any(|name| has_entry(&name)) {
             return own.all(|name| {
-                self.line(name)
-                    .is_none_or(|line| with_claims(name) + asked_milli <= line.quota_milli)
+                self.entry(name).is_none_or(|entry| {
+                    with_preemptors(name) + requested_milli <= entry.quota_milli
+                })
             });
         }
         let mut others = down.iter().filter(|name| !up.contains(name));
-        if !others.any(|name| has_line(&name)) {
+        if !others.any(|name| has_entry(&name)) {
             return true;
         }
         let shared: Vec<&TenantName> = up
@@ -192,9 +199,9 @@ impl<'a> Tree<'a> {
             .filter(|name| down.contains(name))
             .copied()
             .collect();
-        self.first_line(&shared).is_some_and(|(at, line)| {
-            let (left, held) = self.rest(at, line, with_claims);
-            held + asked_milli <= left
+        self.nearest_entry(&shared).is_some_and(|(at, entry)| {
+            let (left, held) = self.unassigned_quota(at, entry, with_preemptors);
+            held + requested_milli <= left
         })
     }
 
@@ -202,12 +209,12 @@ impl<'a> Tree<'a> {
     /// weight: all of it was borrowed, and where their branches part the taker's has no more above its
     /// guarantees then, beside its weight, than the other's keeps. The last does not count for a taker that
     /// `goes_first`.
-    pub fn makes_even(
+    pub fn is_fair_share(
         &self,
-        (taker, asked_milli): (&TenantName, u64),
-        (borrower, back_milli): (&TenantName, u64),
-        with_claims: Used<'_>,
-        staying: Used<'_>,
+        (taker, requested_milli): (&TenantName, u64),
+        (borrower, victim_milli): (&TenantName, u64),
+        with_preemptors: UsageFn<'_>,
+        staying: UsageFn<'_>,
         goes_first: bool,
     ) -> bool {
         let (up, down) = (self.path(taker), self.path(borrower));
@@ -216,64 +223,68 @@ impl<'a> Tree<'a> {
         let (Some(taking), Some(giving)) = (taker_side.last(), borrower_side.last()) else {
             return false;
         };
-        let mut lined = borrower_side
+        let mut with_entry = borrower_side
             .iter()
-            .filter(|name| self.line(name).is_some());
-        let all_borrowed = match self.first_line(&down) {
-            _ if !self.is_metered() => false,
+            .filter(|name| self.entry(name).is_some());
+        let all_borrowed = match self.nearest_entry(&down) {
+            _ if !self.has_entries() => false,
             None => true,
-            Some((at, line)) if !borrower_side.contains(&&at) => {
-                let (left, held) = self.rest(at, line, staying);
-                held >= left + back_milli
+            Some((at, entry)) if !borrower_side.contains(&&at) => {
+                let (left, held) = self.unassigned_quota(at, entry, staying);
+                held >= left + victim_milli
             }
-            Some(_) => lined.all(|name| {
-                let quota = self.line(name).map_or(0, |line| line.quota_milli);
-                staying(name) >= quota + back_milli
+            Some(_) => with_entry.all(|name| {
+                let quota = self.entry(name).map_or(0, |entry| entry.quota_milli);
+                staying(name) >= quota + victim_milli
             }),
         };
         let above = |name: &TenantName, held: u64| {
-            u128::from(held.saturating_sub(self.promised_milli(name)))
+            u128::from(held.saturating_sub(self.guaranteed_milli(name)))
         };
         let weight = |name: &TenantName| u128::from(self.tenants[name].weight);
-        let then = above(taking, with_claims(taking) + asked_milli);
-        let keeps = above(giving, staying(giving).saturating_sub(back_milli));
-        all_borrowed && (goes_first || then * weight(giving) <= keeps * weight(taking))
+        let taker_excess = above(taking, with_preemptors(taking) + requested_milli);
+        let victim_excess = above(giving, staying(giving).saturating_sub(victim_milli));
+        all_borrowed
+            && (goes_first || taker_excess * weight(giving) <= victim_excess * weight(taking))
     }
 
     /// What is guaranteed to a branch, by its own line or by those below it.
-    fn promised_milli(&self, name: &TenantName) -> u64 {
-        if let Some(line) = self.line(name) {
-            return line.quota_milli;
+    fn guaranteed_milli(&self, name: &TenantName) -> u64 {
+        if let Some(entry) = self.entry(name) {
+            return entry.quota_milli;
         }
         self.tenants
             .values()
             .filter(|tenant| tenant.parent.as_ref() == Some(name))
-            .map(|tenant| self.promised_milli(&tenant.name))
+            .map(|tenant| self.guaranteed_milli(&tenant.name))
             .sum()
     }
 
     /// Why an owner may not have so much back from a borrower; `None`: it may. What the owner's branch
     /// holds is counted with all that it claims, what the borrower's does without all that leaves.
-    pub fn why_not_reclaim(
+    pub fn reclaim_error(
         &self,
         owner: &TenantName,
-        asked_milli: u64,
+        requested_milli: u64,
         borrower: &TenantName,
-        with_claims: Used<'_>,
-        staying: Used<'_>,
+        with_preemptors: UsageFn<'_>,
+        staying: UsageFn<'_>,
     ) -> Option<String> {
         let (up, down) = (self.path(owner), self.path(borrower));
         let owner_side = up.iter().filter(|name| !down.contains(name));
         let borrower_side = down.iter().filter(|name| !up.contains(name));
         let mut has_quota = false;
         for name in owner_side {
-            let Some(line) = self.line(name) else {
+            let Some(entry) = self.entry(name) else {
                 continue;
             };
             has_quota = true;
-            let then = with_claims(name) + asked_milli;
-            if then > line.quota_milli {
-                return Some(format!("{name} would hold {then} of {}", line.quota_milli));
+            let usage_after = with_preemptors(name) + requested_milli;
+            if usage_after > entry.quota_milli {
+                return Some(format!(
+                    "{name} would hold {usage_after} of {}",
+                    entry.quota_milli
+                ));
             }
         }
         if !has_quota {
@@ -281,26 +292,26 @@ impl<'a> Tree<'a> {
                 "nothing is guaranteed to {owner} that {borrower} has no part in"
             ));
         }
-        let mut has_line = false;
+        let mut has_entry = false;
         for name in borrower_side {
-            let Some(line) = self.line(name) else {
+            let Some(entry) = self.entry(name) else {
                 continue;
             };
-            has_line = true;
-            if staying(name) <= line.quota_milli {
+            has_entry = true;
+            if staying(name) <= entry.quota_milli {
                 return Some(format!(
                     "{name} holds {} of {}",
                     staying(name),
-                    line.quota_milli
+                    entry.quota_milli
                 ));
             }
         }
-        if has_line {
+        if has_entry {
             return None;
         }
-        let meets = down.iter().position(|name| up.contains(name))?;
-        let (at, line) = self.first_line(&down[meets..])?;
-        let (left, held) = self.rest(at, line, staying);
+        let common_ancestor = down.iter().position(|name| up.contains(name))?;
+        let (at, entry) = self.nearest_entry(&down[common_ancestor..])?;
+        let (left, held) = self.unassigned_quota(at, entry, staying);
         (held <= left).then(|| format!("who has no line under {at} holds {held} of {left}"))
     }
 }

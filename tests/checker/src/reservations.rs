@@ -7,11 +7,11 @@
 //! is judged when it is stopped.
 
 use crate::Violation;
-use crate::allocations::Books;
-use crate::fit::Ask;
+use crate::allocations::Allocations;
+use crate::fit::RankRequest;
 use coordinator_admission::DeviceDescription;
 use coordinator_core::nodes::Node;
-use coordinator_core::placement::MemberPlacement;
+use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
 use coordinator_scheduler::Plan;
@@ -20,84 +20,80 @@ use platform_spec::RunId;
 use std::collections::BTreeSet;
 
 /// What beginning may take, and what ending may, in microseconds.
-const A_MINUTE_US: u64 = 60_000_000;
+const START_STOP_MARGIN_US: u64 = 60_000_000;
 
 /// What who gives way has to save what it has, in microseconds.
-const HALF_A_MINUTE_US: u64 = 30_000_000;
+const PREEMPTION_GRACE_US: u64 = 30_000_000;
 
 /// Judges every reservation, `books` with the plan's placements made.
-pub fn judge(
+pub fn check(
     state: &State,
     plan: &Plan,
-    books: &Books<'_>,
+    allocations: &Allocations<'_>,
     now_us: u64,
     violations: &mut Vec<Violation>,
 ) {
     for (position, reservation) in plan.reservations.iter().enumerate() {
         let Some(run) = state.runs().get(&reservation.run) else {
-            violations.push(Violation::NotWaiting {
+            violations.push(Violation::NotQueued {
                 run: reservation.run,
             });
             continue;
         };
-        judge_form(run, reservation, violations);
-        judge_start(
+        check_well_formed(run, reservation, violations);
+        check_start_time(
             state,
             run,
             reservation,
             &plan.reservations[..position],
-            books,
+            allocations,
             now_us,
             violations,
         );
-        judge_guests(state, plan, run, reservation, now_us, violations);
+        check_backfill(state, plan, run, reservation, now_us, violations);
     }
 }
 
-fn judge_form(run: &Run, reservation: &Reservation, violations: &mut Vec<Violation>) {
-    let nodes: BTreeSet<_> = reservation
-        .members
-        .iter()
-        .map(|member| &member.node)
-        .collect();
+fn check_well_formed(run: &Run, reservation: &Reservation, violations: &mut Vec<Violation>) {
+    let nodes: BTreeSet<_> = reservation.ranks.iter().map(|rank| &rank.node).collect();
     if run.phase != RunPhase::Queued {
-        violations.push(Violation::NotWaiting { run: run.id });
+        violations.push(Violation::NotQueued { run: run.id });
     }
-    if nodes.len() != run.spec.nodes as usize || nodes.len() != reservation.members.len() {
+    if nodes.len() != run.spec.nodes as usize || nodes.len() != reservation.ranks.len() {
         violations.push(Violation::IncompleteGang {
             run: run.id,
             planned: nodes.len(),
-            asked: run.spec.nodes,
+            requested: run.spec.nodes,
         });
     }
 }
 
 /// Where all who have a limit keep it, and nobody else comes, every member fits at the promised start.
-fn judge_start(
+fn check_start_time(
     state: &State,
     run: &Run,
     reservation: &Reservation,
     before: &[Reservation],
-    books: &Books<'_>,
+    allocations: &Allocations<'_>,
     now_us: u64,
     violations: &mut Vec<Violation>,
 ) {
     let Some(start_us) = reservation.start_us else {
         return;
     };
-    let ask = Ask::of(run, state.policy());
+    let request = RankRequest::new(run, state.policy());
     let gone: Vec<RunId> = state
         .runs()
         .values()
         .filter(|other| {
-            let gives_way_us = gives_way_us(state, run, other, now_us);
-            let gives_way_us = gives_way_us.filter(|_| reservation.guaranteed);
-            let ends = [latest_end_us(other, now_us), gives_way_us];
+            let preempted_end_us = preempted_end_us(state, run, other, now_us);
+            let preempted_end_us = preempted_end_us.filter(|_| reservation.guaranteed);
+            let ends = [latest_end_us(other, now_us), preempted_end_us];
             ends.into_iter().flatten().any(|end_us| end_us <= start_us)
         })
         .map(|other| other.id)
         .collect();
-    let mut then = books.without(&gone);
+    let mut projected = allocations.without(&gone);
     // Who has devices kept before it is there from its own start to its own end.
     for other in before {
         let Some(holder) = state.runs().get(&other.run) else {
@@ -106,31 +102,31 @@ fn judge_start(
         let end_us = other
             .start_us
             .zip(limit_us(holder))
-            .map(|(start_us, limit_us)| start_us.saturating_add(limit_us + A_MINUTE_US));
+            .map(|(start_us, limit_us)| start_us.saturating_add(limit_us + START_STOP_MARGIN_US));
         if end_us.is_some_and(|end_us| end_us <= start_us) {
             continue;
         }
-        let its_ask = Ask::of(holder, state.policy());
-        for member in &other.members {
-            if let Some(node) = state.nodes().get(&member.node) {
-                let holding = its_ask.holding(holder, devices(node, member));
-                then.add(member.node.clone(), holding);
+        let other_request = RankRequest::new(holder, state.policy());
+        for rank in &other.ranks {
+            if let Some(node) = state.nodes().get(&rank.node) {
+                let allocation = other_request.allocation(holder, devices(node, rank));
+                projected.add(rank.node.clone(), allocation);
             }
         }
     }
-    for member in &reservation.members {
-        let fits = state.nodes().get(&member.node).is_some_and(|node| {
-            let devices = devices(node, member);
-            ask.fits(node, &then)
-                && devices.len() as u64 == ask.devices()
+    for rank in &reservation.ranks {
+        let fits = state.nodes().get(&rank.node).is_some_and(|node| {
+            let devices = devices(node, rank);
+            request.fits(node, &projected)
+                && devices.len() as u64 == request.devices()
                 && devices
                     .iter()
-                    .all(|device| ask.fits_device(&member.node, device, &then))
+                    .all(|device| request.fits_device(&rank.node, device, &projected))
         });
         if !fits {
-            violations.push(Violation::PromiseNotKept {
+            violations.push(Violation::InfeasibleReservation {
                 run: run.id,
-                node: member.node.clone(),
+                node: rank.node.clone(),
                 start_us,
             });
         }
@@ -138,7 +134,7 @@ fn judge_start(
 }
 
 /// Who is placed now on devices that are kept leaves in time.
-fn judge_guests(
+fn check_backfill(
     state: &State,
     plan: &Plan,
     run: &Run,
@@ -150,37 +146,37 @@ fn judge_guests(
         return;
     };
     let until_us = start_us.max(reservation.backfill_until_us);
-    let ask = Ask::of(run, state.policy());
+    let request = RankRequest::new(run, state.policy());
     for placement in &plan.placements {
-        let Some(guest) = state.runs().get(&placement.run) else {
+        let Some(backfilled) = state.runs().get(&placement.run) else {
             continue;
         };
-        let end_us = limit_us(guest).map(|limit_us| now_us + A_MINUTE_US + limit_us);
+        let end_us = limit_us(backfilled).map(|limit_us| now_us + START_STOP_MARGIN_US + limit_us);
         if end_us.is_some_and(|end_us| end_us <= until_us) {
             continue;
         }
-        let its_ask = Ask::of(guest, state.policy());
-        let is_in_the_way = placement.members.iter().any(|theirs| {
-            let kept = reservation
-                .members
+        let other_request = RankRequest::new(backfilled, state.policy());
+        let conflicts = placement.members.iter().any(|placed| {
+            let reserved = reservation
+                .ranks
                 .iter()
-                .find(|kept| kept.node == theirs.node);
-            let node = state.nodes().get(&theirs.node);
-            kept.zip(node).is_some_and(|(kept, node)| {
-                devices(node, theirs)
+                .find(|reserved| reserved.node == placed.node);
+            let node = state.nodes().get(&placed.node);
+            reserved.zip(node).is_some_and(|(reserved, node)| {
+                devices(node, placed)
                     .iter()
-                    .filter(|device| kept.devices.contains(&device.id))
+                    .filter(|device| reserved.devices.contains(&device.id))
                     .any(|device| {
-                        its_ask.share_milli() + ask.share_milli() > 1000
-                            || its_ask.memory_mib(device) + ask.memory_mib(device)
-                                > ask.to_share_mib(device)
+                        other_request.share_milli() + request.share_milli() > 1000
+                            || other_request.memory_mib(device) + request.memory_mib(device)
+                                > request.allocatable_mib(device)
                     })
             })
         });
-        if is_in_the_way {
-            violations.push(Violation::DelaysReserved {
+        if conflicts {
+            violations.push(Violation::DelaysReservation {
                 run: run.id,
-                by: guest.id,
+                by: backfilled.id,
                 end_us,
                 until_us,
             });
@@ -188,10 +184,10 @@ fn judge_guests(
     }
 }
 
-fn devices<'n>(node: &'n Node, member: &MemberPlacement) -> Vec<&'n DeviceDescription> {
+fn devices<'n>(node: &'n Node, rank: &RankPlacement) -> Vec<&'n DeviceDescription> {
     let devices = node.description.devices.iter();
     devices
-        .filter(|device| member.devices.contains(&device.id))
+        .filter(|device| rank.devices.contains(&device.id))
         .collect()
 }
 
@@ -209,26 +205,26 @@ fn latest_end_us(run: &Run, now_us: u64) -> Option<u64> {
         .last()
         .filter(|_| run.phase == RunPhase::Active);
     let Some(attempt) = attempt else {
-        return limit_us(run).map(|limit_us| now_us + A_MINUTE_US + limit_us);
+        return limit_us(run).map(|limit_us| now_us + START_STOP_MARGIN_US + limit_us);
     };
     if attempt.stopping.is_some() {
-        return Some(now_us + A_MINUTE_US);
+        return Some(now_us + START_STOP_MARGIN_US);
     }
     let limit_us = limit_us(run)?;
     Some(match attempt.started_us {
-        Some(started_us) => started_us + limit_us + A_MINUTE_US,
-        None => now_us.max(attempt.placed_us + A_MINUTE_US) + limit_us,
+        Some(started_us) => started_us + limit_us + START_STOP_MARGIN_US,
+        None => now_us.max(attempt.placed_us + START_STOP_MARGIN_US) + limit_us,
     })
 }
 
 /// When one that may be stopped for a run at all will have left if it is; `None`: it may not.
-fn gives_way_us(state: &State, run: &Run, other: &Run, now_us: u64) -> Option<u64> {
+fn preempted_end_us(state: &State, run: &Run, other: &Run, now_us: u64) -> Option<u64> {
     let attempt = other
         .attempts
         .last()
         .filter(|_| other.phase == RunPhase::Active)?;
     let is_below = other.tenant != run.tenant || other.spec.priority < run.spec.priority;
-    let first_while_us = state.policy().minimum_run_ms.saturating_mul(1000);
+    let min_run_us = state.policy().minimum_run_ms.saturating_mul(1000);
     (other.spec.preemptible && is_below)
-        .then(|| now_us.max(attempt.placed_us.saturating_add(first_while_us)) + HALF_A_MINUTE_US)
+        .then(|| now_us.max(attempt.placed_us.saturating_add(min_run_us)) + PREEMPTION_GRACE_US)
 }

@@ -17,11 +17,13 @@ const NEEDS_CHECKPOINT: u32 = 15;
 
 /// Whether a run may be time-sliced or moved.
 pub fn may_restart(state: &State, run: &Run) -> bool {
-    let mut saves = run
+    let mut checkpoints = run
         .attempts
         .iter()
         .filter_map(|attempt| attempt.checkpointed_us);
-    state.rules() < NEEDS_CHECKPOINT || run.spec.launch.allow_restart || saves.next().is_some()
+    state.rules() < NEEDS_CHECKPOINT
+        || run.spec.launch.allow_restart
+        || checkpoints.next().is_some()
 }
 
 /// How the level of a waiting run compares with that of a live one; `None`: their pool does not share time.
@@ -29,11 +31,11 @@ pub fn compare(state: &State, waiting: &Run, live: &Run, now_us: u64) -> Option<
     let pool = state.pools().get(waiting.spec.pool.as_ref()?)?;
     // An overdue run goes before every level. A run that waits is filed so by the next entry of the log.
     let bound_us = pool.age_bound_ms.saturating_mul(1000);
-    let standing = |run: &Run, at_us: u64| {
+    let sort_key = |run: &Run, at_us: u64| {
         (!is_overdue(state, run, bound_us, at_us)).then(|| level(run, at_us))
     };
     (pool.order == PoolOrder::LeastAttained)
-        .then(|| standing(waiting, state.time_us()).cmp(&standing(live, now_us)))
+        .then(|| sort_key(waiting, state.time_us()).cmp(&sort_key(live, now_us)))
 }
 
 /// The same for runs of any tenants.
@@ -61,8 +63,8 @@ fn is_overdue(state: &State, run: &Run, bound_us: u64, now_us: u64) -> bool {
         .iter()
         .find(|attempt| attempt.ended_us.is_none());
     let has_earned = bounds(now_us) > bounds(last_end_us.unwrap_or(run.submitted_us));
-    let has_turn = live.is_none_or(|attempt| now_us < attempt.placed_us + bound_us / 24);
-    bounds(now_us) >= 12 || has_earned && has_turn
+    let is_within_slice = live.is_none_or(|attempt| now_us < attempt.placed_us + bound_us / 24);
+    bounds(now_us) >= 12 || has_earned && is_within_slice
 }
 
 fn waited_us(run: &Run, now_us: u64) -> u64 {
@@ -88,16 +90,16 @@ fn level(run: &Run, now_us: u64) -> usize {
 }
 
 fn gpu_milli_us(attempt: &Attempt, now_us: u64) -> u128 {
-    let members = attempt.members.iter().map(|member| {
-        let held_us = member
+    let ranks = attempt.members.iter().map(|rank| {
+        let held_us = rank
             .released_us
             .unwrap_or(now_us)
             .saturating_sub(attempt.placed_us);
-        let milli = member
+        let milli = rank
             .devices
             .iter()
             .map(|grant| u128::from(grant.share_milli));
         u128::from(held_us) * milli.sum::<u128>()
     });
-    members.sum()
+    ranks.sum()
 }

@@ -2,11 +2,11 @@
 //! as few racks as hold it, or, where it asks for that, in as many as there are.
 
 use crate::Violation;
-use crate::allocations::Books;
-use crate::fit::Ask;
+use crate::allocations::Allocations;
+use crate::fit::RankRequest;
 use coordinator_admission::DeviceDescription;
 use coordinator_core::nodes::Node;
-use coordinator_core::placement::{MemberPlacement, Placement};
+use coordinator_core::placement::{Placement, RankPlacement};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use coordinator_scheduler::backfill::Reservation;
@@ -15,37 +15,37 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Judges one placement beside what is held before it. Where devices are kept for others, or may be, what a
 /// run could have had of other nodes is not known, and only devices of nodes of which nothing is kept are judged.
-pub fn judge(
+pub fn check(
     state: &State,
-    (run, ask): (&Run, &Ask<'_>),
+    (run, request): (&Run, &RankRequest<'_>),
     placement: &Placement,
-    books: &Books<'_>,
-    kept: &[Reservation],
-    is_free_choice: bool,
+    allocations: &Allocations<'_>,
+    reserved: &[Reservation],
+    is_unconstrained: bool,
     violations: &mut Vec<Violation>,
 ) {
     let mut is_split = None;
-    for member in &placement.members {
-        let Some(node) = state.nodes().get(&member.node) else {
+    for rank in &placement.members {
+        let Some(node) = state.nodes().get(&rank.node) else {
             continue;
         };
-        if islands(node, member) <= 1 {
+        if island_count(node, rank) <= 1 {
             continue;
         }
-        is_split.get_or_insert(&member.node);
-        let is_kept = kept
+        is_split.get_or_insert(&rank.node);
+        let is_reserved = reserved
             .iter()
-            .flat_map(|reservation| &reservation.members)
-            .any(|kept| kept.node == member.node);
-        if !is_kept && has_island(ask, node, books) {
+            .flat_map(|reservation| &reservation.ranks)
+            .any(|reserved| reserved.node == rank.node);
+        if !is_reserved && fits_in_one_island(request, node, allocations) {
             violations.push(Violation::SplitOverIslands {
                 run: run.id,
-                node: member.node.clone(),
-                whole_on: member.node.clone(),
+                node: rank.node.clone(),
+                fits_on: rank.node.clone(),
             });
         }
     }
-    if !is_free_choice {
+    if !is_unconstrained {
         return;
     }
     // For a replica, a node of its own comes before the wiring.
@@ -53,31 +53,34 @@ pub fn judge(
         && run.spec.serving.is_none()
         && let Some(split_on) = is_split
     {
-        let whole_on = ask.fitting(state, books).into_iter().find(|name| {
-            let node = state.nodes().get(*name);
-            node.is_some_and(|node| has_island(ask, node, books))
-        });
-        if let Some(whole_on) = whole_on {
+        let fits_on = request
+            .fitting_nodes(state, allocations)
+            .into_iter()
+            .find(|name| {
+                let node = state.nodes().get(*name);
+                node.is_some_and(|node| fits_in_one_island(request, node, allocations))
+            });
+        if let Some(fits_on) = fits_on {
             violations.push(Violation::SplitOverIslands {
                 run: run.id,
                 node: split_on.clone(),
-                whole_on: whole_on.clone(),
+                fits_on: fits_on.clone(),
             });
         }
     }
     if placement.members.len() > 1 {
-        judge_racks(
+        check_racks(
             state,
             run,
             placement,
-            &ask.fitting(state, books),
+            &request.fitting_nodes(state, allocations),
             violations,
         );
     }
 }
 
 /// What each device of a node shares at the fastest level that is known there.
-fn shared(node: &Node) -> Vec<(&DeviceDescription, Option<u32>)> {
+fn device_islands(node: &Node) -> Vec<(&DeviceDescription, Option<u32>)> {
     let devices = &node.description.devices;
     let islands = |device: &DeviceDescription| device.wiring.nvlink_island;
     let switches = |device: &DeviceDescription| device.wiring.pcie_switch;
@@ -97,29 +100,35 @@ fn shared(node: &Node) -> Vec<(&DeviceDescription, Option<u32>)> {
 }
 
 /// Over how many islands a member lies.
-fn islands(node: &Node, member: &MemberPlacement) -> usize {
-    let distinct: BTreeSet<Option<u32>> = shared(node)
+fn island_count(node: &Node, rank: &RankPlacement) -> usize {
+    let distinct: BTreeSet<Option<u32>> = device_islands(node)
         .into_iter()
-        .filter(|(device, _)| member.devices.contains(&device.id))
+        .filter(|(device, _)| rank.devices.contains(&device.id))
         .map(|(_, island)| island)
         .collect();
     distinct.len()
 }
 
 /// Whether one island of a node has room for a whole member.
-fn has_island(ask: &Ask<'_>, node: &Node, books: &Books<'_>) -> bool {
-    let mut room: BTreeMap<u32, u64> = BTreeMap::new();
-    for (device, island) in shared(node) {
+fn fits_in_one_island(
+    request: &RankRequest<'_>,
+    node: &Node,
+    allocations: &Allocations<'_>,
+) -> bool {
+    let mut capacity: BTreeMap<u32, u64> = BTreeMap::new();
+    for (device, island) in device_islands(node) {
         if let Some(island) = island
-            && ask.fits_device(&node.description.name, device, books)
+            && request.fits_device(&node.description.name, device, allocations)
         {
-            *room.entry(island).or_default() += 1;
+            *capacity.entry(island).or_default() += 1;
         }
     }
-    room.values().any(|room| *room >= ask.devices())
+    capacity
+        .values()
+        .any(|capacity| *capacity >= request.devices())
 }
 
-fn judge_racks(
+fn check_racks(
     state: &State,
     run: &Run,
     placement: &Placement,
@@ -128,34 +137,34 @@ fn judge_racks(
 ) {
     // Nodes of which no rack is known are as one rack.
     let rack = |name: &NodeName| state.nodes().get(name)?.description.rack.clone();
-    let mut room: BTreeMap<Option<String>, usize> = BTreeMap::new();
+    let mut capacity: BTreeMap<Option<String>, usize> = BTreeMap::new();
     for name in fitting {
-        *room.entry(rack(name)).or_default() += 1;
+        *capacity.entry(rack(name)).or_default() += 1;
     }
-    let members = placement.members.len();
+    let ranks = placement.members.len();
     let needed = if run.spec.spread {
-        members.min(room.len())
+        ranks.min(capacity.len())
     } else {
-        let mut rooms: Vec<usize> = room.into_values().collect();
-        rooms.sort_unstable();
+        let mut capacities: Vec<usize> = capacity.into_values().collect();
+        capacities.sort_unstable();
         let (mut held, mut racks) = (0, 0);
-        while let Some(largest) = rooms.pop()
-            && held < members
+        while let Some(largest) = capacities.pop()
+            && held < ranks
         {
             held += largest;
             racks += 1;
         }
         racks
     };
-    let lies_in: BTreeSet<Option<String>> = placement
+    let used_racks: BTreeSet<Option<String>> = placement
         .members
         .iter()
-        .map(|member| rack(&member.node))
+        .map(|rank| rack(&rank.node))
         .collect();
-    if lies_in.len() != needed {
+    if used_racks.len() != needed {
         violations.push(Violation::WrongRacks {
             run: run.id,
-            racks: lies_in.len(),
+            racks: used_racks.len(),
             needed,
         });
     }

@@ -11,12 +11,12 @@ pub enum Violation {
         run: RunId,
     },
     /// It gives devices to a run that is not there or does not wait.
-    NotWaiting {
+    NotQueued {
         /// That run.
         run: RunId,
     },
     /// It gives devices to a run that may not start yet: its back-off is not over, or a budget is spent.
-    Held {
+    Blocked {
         /// That run.
         run: RunId,
     },
@@ -41,7 +41,7 @@ pub enum Violation {
         /// Members planned.
         planned: usize,
         /// Members asked for.
-        asked: u32,
+        requested: u32,
     },
     /// Two members of a run are on one node.
     SharedNode {
@@ -57,7 +57,7 @@ pub enum Violation {
         /// That node.
         node: NodeName,
         /// Why.
-        why: &'static str,
+        reason: &'static str,
     },
     /// A member gets too few or too many devices, one twice, or one that its node has not.
     WrongDevices {
@@ -70,7 +70,7 @@ pub enum Violation {
         /// Devices in the plan.
         planned: u64,
         /// Devices asked for.
-        asked: u64,
+        requested: u64,
     },
     /// A device is of another model than was asked for.
     WrongModel {
@@ -82,7 +82,7 @@ pub enum Violation {
         model: String,
     },
     /// A device would be given more than once.
-    DeviceOverfull {
+    DeviceOvercommitted {
         /// Run that is too much.
         run: RunId,
         /// Device.
@@ -92,10 +92,10 @@ pub enum Violation {
         /// Memory that would be held.
         memory_mib: u64,
         /// Memory that there is to hold.
-        to_share_mib: u64,
+        allocatable_mib: u64,
     },
     /// A node has not so much CPU or memory.
-    NodeOverfull {
+    NodeOvercommitted {
         /// Run that is too much.
         run: RunId,
         /// Node.
@@ -114,58 +114,58 @@ pub enum Violation {
         /// What it holds.
         used_milli: u64,
         /// What the run asks.
-        asked_milli: u64,
+        requested_milli: u64,
         /// The ceiling.
         limit_milli: u64,
     },
     /// A run that may not be preempted borrows.
-    BorrowsForGood {
+    NonPreemptibleBorrows {
         /// Run.
         run: RunId,
         /// What of it is above the guarantee.
         borrowed_milli: u64,
     },
     /// It borrows what its owners do not lend.
-    NotLent {
+    OverLendingLimit {
         /// Run.
         run: RunId,
         /// What it asks.
-        asked_milli: u64,
+        requested_milli: u64,
         /// Idle in the pool.
         idle_milli: u64,
         /// Of that, kept for its owners.
-        kept_milli: u64,
+        unlendable_milli: u64,
     },
     /// A run of the same tenant that stands behind this one and asks for no less was placed, and this one
     /// was not.
-    PassedOver {
+    Overtaken {
         /// Run that still waits.
         run: RunId,
         /// Run that was placed.
         by: RunId,
     },
     /// A run that borrows was placed where one that is owed it would have fitted.
-    BorrowedBefore {
+    BorrowerPlacedFirst {
         /// Run that still waits, within its guarantee.
         run: RunId,
         /// Nodes on which a member would fit without those that borrow.
         fitting: usize,
         /// Members.
-        members: u32,
+        ranks: u32,
     },
     /// A run waits that may start and fits on what is idle.
-    IdleWhileItFits {
+    MissedPlacement {
         /// Run.
         run: RunId,
         /// Nodes on which a member fits, without those that may be kept for others.
         fitting: usize,
         /// Members.
-        members: u32,
+        ranks: u32,
     },
     /// It takes the room that a run waits for until those stopped for it have left.
-    TakesKeptRoom {
+    TakesNominatedCapacity {
         /// The run that waits for them.
-        claimant: RunId,
+        preemptor: RunId,
     },
     /// A member lies over several islands where one has room for it.
     SplitOverIslands {
@@ -174,7 +174,7 @@ pub enum Violation {
         /// Where the member lies.
         node: NodeName,
         /// The node with such an island.
-        whole_on: NodeName,
+        fits_on: NodeName,
     },
     /// A gang lies in more racks than hold it, or where it is to be spread in fewer than there are.
     WrongRacks {
@@ -186,7 +186,7 @@ pub enum Violation {
         needed: usize,
     },
     /// A run that has devices kept would not fit there at the promised start, though all limits were kept.
-    PromiseNotKept {
+    InfeasibleReservation {
         /// Run.
         run: RunId,
         /// Where it would not fit.
@@ -195,7 +195,7 @@ pub enum Violation {
         start_us: u64,
     },
     /// A run is placed on devices that are kept for another and may be there for too long.
-    DelaysReserved {
+    DelaysReservation {
         /// Who they are kept for.
         run: RunId,
         /// Who is placed there.
@@ -211,11 +211,11 @@ pub enum Violation {
         run: RunId,
     },
     /// It stops a run for one that does not wait, or that it gives devices to.
-    NoClaimant {
+    InvalidPreemptor {
         /// The run that is stopped.
         run: RunId,
         /// For this one.
-        claimant: RunId,
+        preemptor: RunId,
     },
     /// The two are in different pools.
     OtherPool {
@@ -224,7 +224,7 @@ pub enum Violation {
         /// Its pool.
         pool: Option<PoolName>,
         /// For this one.
-        claimant: RunId,
+        preemptor: RunId,
     },
     /// It stops a run that may not be preempted.
     Unpreemptible {
@@ -232,51 +232,51 @@ pub enum Violation {
         run: RunId,
     },
     /// It stops a run before its first while is over.
-    TooYoung {
+    WithinMinRunTime {
         /// That run.
         run: RunId,
         /// Until when it is left alone.
         exempt_until_us: u64,
     },
     /// A run is stopped for one that may not take from it.
-    NoRight {
+    PreemptionNotPermitted {
         /// The run that is stopped.
         run: RunId,
         /// For this one.
-        claimant: RunId,
+        preemptor: RunId,
         /// Why it may not.
-        why: String,
+        reason: String,
     },
     /// A claimant would fit and stand although one of its victims went on.
-    NeedlessVictim {
+    UnnecessaryVictim {
         /// The run that is stopped.
         run: RunId,
         /// For this one.
-        claimant: RunId,
+        preemptor: RunId,
         /// Nodes on which a member would fit all the same.
         fitting: usize,
         /// Members.
-        members: u32,
+        ranks: u32,
     },
     /// A claimant would not fit though all of its victims had left.
-    StoppedInVain {
+    InsufficientVictims {
         /// The run they are stopped for.
-        claimant: RunId,
+        preemptor: RunId,
         /// Nodes on which a member would fit.
         fitting: usize,
         /// Members.
-        members: u32,
+        ranks: u32,
     },
     /// A claimant would fit, and yet not be let.
-    WouldNotStand {
+    PreemptorOverQuota {
         /// The run others are stopped for.
-        claimant: RunId,
+        preemptor: RunId,
         /// What would hold it up.
-        why: String,
+        reason: String,
     },
     /// What the plan's claimants want does not fit beside each other.
-    ClaimsCollide {
+    PreemptorsConflict {
         /// The first that would find no nodes of its own.
-        claimant: RunId,
+        preemptor: RunId,
     },
 }

@@ -19,13 +19,13 @@ pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("PLATFORM_BINARY") {
         return PathBuf::from(path);
     }
-    match BUILT.get_or_init(built) {
+    match BUILT.get_or_init(find_built_binary) {
         Ok(path) => path.clone(),
         Err(problem) => panic!("{problem}: {HOW_TO_BUILD}"),
     }
 }
 
-fn built() -> Result<PathBuf, String> {
+fn find_built_binary() -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| error.to_string())?;
     // This is target/debug/deps/TEST, or target/release/BENCH.
     let folders = this.ancestors().skip(1).take(2);
@@ -39,7 +39,7 @@ fn built() -> Result<PathBuf, String> {
 
 /// Compares the program with the sources that Cargo lists next to it, in `platform.d`.
 fn check_fresh(program: &Path) -> Result<(), String> {
-    let modified = |path: &Path| fs::metadata(path).and_then(|about| about.modified());
+    let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified());
     let list = program.with_extension("d");
     let unreadable = |error| format!("cannot read {}: {error}", list.display());
     let rule = fs::read_to_string(&list).map_err(unreadable)?;
@@ -64,7 +64,7 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     #[test]
-    fn a_program_is_stale_once_a_source_is_edited_or_deleted() {
+    fn binary_is_stale_after_source_is_edited_or_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, content: &str, second: u64| {
             let path = folder.path().join(name);

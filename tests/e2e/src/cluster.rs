@@ -1,12 +1,12 @@
 //! A cluster: coordinators as processes of their own, each with a folder and an address, and nodes
 //! that have joined it.
 
-use crate::network_namespaces::{Machines, within};
-use crate::platform::{Finished, finish, kill_all_of};
+use crate::network_namespaces::{VirtualNetwork, command_in_namespace};
+use crate::platform::{CommandOutput, finish, kill_processes_using};
 use crate::ports::free_address;
 use crate::skip::skip;
 use crate::wait::eventually;
-use crate::{Engine, binary, preconditions};
+use crate::{DockerDaemon, binary, preconditions};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,7 +22,7 @@ pub struct Cluster {
     /// URL of the PostgreSQL that its coordinators share; without one each has an SQLite.
     database: Option<String>,
     /// Where each of its processes has a machine of its own.
-    machines: Option<Machines>,
+    network: Option<VirtualNetwork>,
     coordinators: Vec<Coordinator>,
     agents: Vec<Agent>,
     /// PATH of agents, when it is not the test's own.
@@ -32,7 +32,7 @@ pub struct Cluster {
 
 /// Gives commands as an administrator who knows every coordinator.
 #[derive(Clone)]
-pub struct Administrator {
+pub struct AdminCli {
     binary: PathBuf,
     /// Where the command runs, when not here.
     machine: Option<String>,
@@ -42,7 +42,7 @@ pub struct Administrator {
     token: String,
 }
 
-impl Administrator {
+impl AdminCli {
     /// The binary with these arguments.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = program(&self.binary, self.machine.as_deref());
@@ -58,21 +58,24 @@ impl Administrator {
 
     /// Runs it to its end.
     #[track_caller]
-    pub fn cli(&self, arguments: &[&str]) -> Finished {
+    pub fn cli(&self, arguments: &[&str]) -> CommandOutput {
         finish(&mut self.command(arguments))
     }
 }
 
 /// The binary, here or on a machine of its own.
 fn program(binary: &Path, machine: Option<&str>) -> Command {
-    machine.map_or_else(|| Command::new(binary), |machine| within(machine, binary))
+    machine.map_or_else(
+        || Command::new(binary),
+        |machine| command_in_namespace(machine, binary),
+    )
 }
 
 struct Agent {
     node: String,
     devices: String,
     /// Where it runs containers.
-    engine: Option<Engine>,
+    docker: Option<DockerDaemon>,
     child: Option<Child>,
 }
 
@@ -82,7 +85,7 @@ struct Coordinator {
 }
 
 /// The machine on which commands are given.
-const ADMINISTRATOR: &str = "admin";
+const ADMIN_HOST: &str = "admin";
 /// The disk of a coordinator on a machine of its own: twice what it wants to be free, and more.
 const DISK_MIB: u64 = 192;
 
@@ -94,12 +97,12 @@ impl Cluster {
 
     /// The same with one database for all.
     pub fn start_on(count: usize, database: Option<String>) -> Cluster {
-        Self::start_within(&binary(), count, database, None)
+        Self::start_inner(&binary(), count, database, None)
     }
 
     /// The same with the `platform` binary of an earlier release, until [`Self::upgrade_to`].
-    pub fn start_earlier(earlier: &Path, count: usize, database: Option<String>) -> Cluster {
-        Self::start_within(earlier, count, database, None)
+    pub fn start_with_binary(earlier: &Path, count: usize, database: Option<String>) -> Cluster {
+        Self::start_inner(earlier, count, database, None)
     }
 
     /// Processes that start from now on, and commands, are of this binary.
@@ -109,7 +112,7 @@ impl Cluster {
 
     /// Three coordinators on machines of their own, `c1` to `c3`, each with a small disk, and room for
     /// as many agents on `a1` to `a3`. `None`: the test is skipped.
-    pub fn start_apart() -> Option<Cluster> {
+    pub fn start_isolated() -> Option<Cluster> {
         let reason = if !preconditions::is_root() {
             "needs root"
         } else if !preconditions::has_program("ip") || !preconditions::has_program("iptables") {
@@ -117,26 +120,26 @@ impl Cluster {
         } else if !preconditions::succeeds("unshare", &["--net", "true"]) {
             "no network namespaces"
         } else {
-            let machines = Machines::start(&["c1", "c2", "c3", "a1", "a2", "a3", ADMINISTRATOR]);
-            let machines = machines.unwrap_or_else(|error| panic!("{error}"));
-            return Some(Self::start_within(&binary(), 3, None, Some(machines)));
+            let network = VirtualNetwork::start(&["c1", "c2", "c3", "a1", "a2", "a3", ADMIN_HOST]);
+            let network = network.unwrap_or_else(|error| panic!("{error}"));
+            return Some(Self::start_inner(&binary(), 3, None, Some(network)));
         };
         skip(reason);
         None
     }
 
-    fn start_within(
+    fn start_inner(
         binary: &Path,
         count: usize,
         database: Option<String>,
-        machines: Option<Machines>,
+        network: Option<VirtualNetwork>,
     ) -> Cluster {
         let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("no folder: {error}"));
         let mut cluster = Cluster {
             folder,
             binary: binary.to_owned(),
             database,
-            machines,
+            network,
             coordinators: Vec::new(),
             agents: Vec::new(),
             agent_path: None,
@@ -151,14 +154,12 @@ impl Cluster {
 
     /// The machine of a name, where each has its own.
     fn machine(&self, name: &str) -> Option<String> {
-        self.machines
-            .as_ref()
-            .map(|machines| machines.namespace(name))
+        self.network.as_ref().map(|network| network.namespace(name))
     }
 
     /// Where the coordinator of this id will listen.
     fn new_address(&self, id: u64) -> SocketAddr {
-        let Some(machines) = &self.machines else {
+        let Some(network) = &self.network else {
             return free_address();
         };
         // In memory, so that it needs no device and fills up at once.
@@ -170,12 +171,13 @@ impl Cluster {
             mount.status()
         });
         assert!(mounted.is_ok_and(|status| status.success()), "no disk");
-        (machines.address(&format!("c{id}")), 7300).into()
+        (network.address(&format!("c{id}")), 7300).into()
     }
 
     fn init(&mut self) {
         let address = self.new_address(1);
-        let child = self.coordinator(1, address, &["init", "--address", &address.to_string()]);
+        let child =
+            self.spawn_coordinator(1, address, &["init", "--address", &address.to_string()]);
         self.coordinators.push(Coordinator {
             address,
             child: Some(child),
@@ -193,7 +195,7 @@ impl Cluster {
         let token = token.expect(0).trim().to_owned();
         let id = self.coordinators.len() as u64 + 1;
         let (at, address) = (self.coordinators[0].address, self.new_address(id));
-        let child = self.coordinator(
+        let child = self.spawn_coordinator(
             id,
             address,
             &[
@@ -210,14 +212,14 @@ impl Cluster {
             child: Some(child),
         });
         eventually("the newcomer votes", || {
-            let one = self.status_of(id)?;
-            matches!(one["state"].as_str()?, "voter" | "leader").then_some(())
+            let entry = self.status_of(id)?;
+            matches!(entry["state"].as_str()?, "voter" | "leader").then_some(())
         });
         id
     }
 
     /// Starts a coordinator's process; `first` is what it does once before it serves.
-    fn coordinator(&self, id: u64, address: SocketAddr, first: &[&str]) -> Child {
+    fn spawn_coordinator(&self, id: u64, address: SocketAddr, first: &[&str]) -> Child {
         let home = if id == 1 {
             self.home()
         } else {
@@ -262,10 +264,10 @@ impl Cluster {
     }
 
     /// Where commands are given, which `run` packs: empty until a test puts something there.
-    pub fn empty(&self) -> PathBuf {
-        let empty = self.folder.path().join("empty");
-        let _ = fs::create_dir(&empty);
-        empty
+    pub fn work_folder(&self) -> PathBuf {
+        let work_folder = self.folder.path().join("empty");
+        let _ = fs::create_dir(&work_folder);
+        work_folder
     }
 
     /// The data folder of a coordinator.
@@ -283,7 +285,7 @@ impl Cluster {
         let urls: Vec<String> = self
             .coordinators
             .iter()
-            .map(|one| format!("https://{}", one.address))
+            .map(|entry| format!("https://{}", entry.address))
             .collect();
         urls.join(",")
     }
@@ -294,11 +296,11 @@ impl Cluster {
     }
 
     /// Whoever administers it, from any thread.
-    pub fn administrator(&self) -> Administrator {
-        Administrator {
+    pub fn administrator(&self) -> AdminCli {
+        AdminCli {
             binary: self.binary.clone(),
-            machine: self.machine(ADMINISTRATOR),
-            folder: self.empty(),
+            machine: self.machine(ADMIN_HOST),
+            folder: self.work_folder(),
             home: self.home(),
             urls: self.urls(),
             token: self.token.clone(),
@@ -307,7 +309,7 @@ impl Cluster {
 
     /// Runs the binary to its end, as an administrator who knows every coordinator.
     #[track_caller]
-    pub fn cli(&self, arguments: &[&str]) -> Finished {
+    pub fn cli(&self, arguments: &[&str]) -> CommandOutput {
         self.administrator().cli(arguments)
     }
 
@@ -321,22 +323,22 @@ impl Cluster {
     pub fn status_of(&self, id: u64) -> Option<Value> {
         let mut status = self.status()?;
         let all = status["coordinators"].as_array_mut()?;
-        let at = all.iter().position(|one| one["id"] == id)?;
+        let at = all.iter().position(|entry| entry["id"] == id)?;
         Some(all.swap_remove(at))
     }
 
     /// Whether the leader hears a coordinator, and it has what the others have but for the newest.
-    pub fn keeps_up(&self, id: u64) -> bool {
-        self.status_of(id).is_some_and(|one| {
-            let behind = one["behind_entries"].as_u64();
-            one["heard"] == true && behind.is_some_and(|behind| behind < 1_000)
+    pub fn is_caught_up(&self, id: u64) -> bool {
+        self.status_of(id).is_some_and(|entry| {
+            let behind = entry["behind_entries"].as_u64();
+            entry["heard"] == true && behind.is_some_and(|behind| behind < 1_000)
         })
     }
 
     /// Waits until the leader hears a coordinator again, and it has what the others have.
     #[track_caller]
-    pub fn wait_until_heard(&self, id: u64) {
-        eventually("it follows again", || self.keeps_up(id).then_some(()));
+    pub fn wait_until_caught_up(&self, id: u64) {
+        eventually("it follows again", || self.is_caught_up(id).then_some(()));
     }
 
     /// Who leads.
@@ -355,29 +357,31 @@ impl Cluster {
 
     /// Loses all that one coordinator sends to the others from now on; it still hears them.
     #[track_caller]
-    pub fn silence(&self, id: u64) {
+    pub fn drop_outbound(&self, id: u64) {
         for other in (1..=self.coordinators.len() as u64).filter(|other| *other != id) {
-            self.machines().cut(&format!("c{id}"), &format!("c{other}"));
+            self.network()
+                .partition(&format!("c{id}"), &format!("c{other}"));
         }
     }
 
     /// Loses all that the others send to one coordinator from now on; they still hear it.
     #[track_caller]
-    pub fn deafen(&self, id: u64) {
+    pub fn drop_inbound(&self, id: u64) {
         for other in (1..=self.coordinators.len() as u64).filter(|other| *other != id) {
-            self.machines().cut(&format!("c{other}"), &format!("c{id}"));
+            self.network()
+                .partition(&format!("c{other}"), &format!("c{id}"));
         }
     }
 
     /// Every machine hears every other again.
     #[track_caller]
     pub fn heal(&self) {
-        self.machines().heal();
+        self.network().heal();
     }
 
     #[track_caller]
-    fn machines(&self) -> &Machines {
-        self.machines
+    fn network(&self) -> &VirtualNetwork {
+        self.network
             .as_ref()
             .unwrap_or_else(|| panic!("its processes share a machine"))
     }
@@ -405,7 +409,7 @@ impl Cluster {
     }
 
     /// Process id of a coordinator.
-    pub fn process(&self, id: u64) -> Option<u32> {
+    pub fn pid(&self, id: u64) -> Option<u32> {
         self.coordinators[id as usize - 1]
             .child
             .as_ref()
@@ -415,13 +419,13 @@ impl Cluster {
     /// Starts a coordinator again where it was.
     pub fn restart(&mut self, id: u64) {
         let address = self.coordinators[id as usize - 1].address;
-        let child = self.coordinator(id, address, &[]);
+        let child = self.spawn_coordinator(id, address, &[]);
         self.coordinators[id as usize - 1].child = Some(child);
     }
 
     /// The first coordinator is lost, and a backup begins anew in its place: another cluster, at the same
     /// address.
-    pub fn replace_first_by(&mut self, backup: &str) {
+    pub fn restore_from_backup(&mut self, backup: &str) {
         self.kill(1);
         let lost = fs::remove_dir_all(self.data(1))
             .and_then(|()| fs::remove_file(self.home().join("client.json")));
@@ -448,13 +452,13 @@ impl Cluster {
     /// Where the machine of a name is reached by the others.
     #[track_caller]
     pub fn address(&self, machine: &str) -> Ipv4Addr {
-        self.machines().address(machine)
+        self.network().address(machine)
     }
 
     /// Runs a program on the machine of a name to its end.
     #[track_caller]
-    pub fn on_machine(&self, machine: &str, program: &str, arguments: &[&str]) -> Finished {
-        finish(self.machines().command(machine, program).args(arguments))
+    pub fn on_machine(&self, machine: &str, program: &str, arguments: &[&str]) -> CommandOutput {
+        finish(self.network().command(machine, program).args(arguments))
     }
 
     /// Nodes that join from now on use the Python and the packages of this virtual environment.
@@ -469,33 +473,41 @@ impl Cluster {
     }
 
     /// The same with an engine on its own machine, for runs in containers. Call [`Engine::require`] first.
-    pub fn join_node_with_engine(&mut self, node: &str, devices: &str) {
+    pub fn join_node_with_docker(&mut self, node: &str, devices: &str) {
         let machine = format!("a{}", self.agents.len() + 1);
-        let engine = Engine::start_on(&self.machines().namespace(&machine));
-        self.join_node_with(node, devices, Some(engine));
+        let docker = DockerDaemon::start_on(&self.network().namespace(&machine));
+        self.join_node_with(node, devices, Some(docker));
     }
 
-    fn join_node_with(&mut self, node: &str, devices: &str, engine: Option<Engine>) {
+    fn join_node_with(&mut self, node: &str, devices: &str, docker: Option<DockerDaemon>) {
         let token = self.cli(&["cluster", "token", "--role", "agent", "--node", node]);
         let token = token.expect(0).trim().to_owned();
         self.agents.push(Agent {
             node: node.to_owned(),
             devices: devices.to_owned(),
-            engine,
+            docker,
             child: None,
         });
         self.start_agent(self.agents.len(), &["--join", &token], None);
         eventually("the node has joined", || {
             let nodes = self.cli(&["nodes", "list", "--json"]);
             let nodes = (nodes.code == 0).then(|| nodes.json())?;
-            let heard = |one: &Value| one["name"] == node && one["heard_ago_ms"].is_u64();
-            nodes["nodes"].as_array()?.iter().any(heard).then_some(())
+            let is_connected =
+                |entry: &Value| entry["name"] == node && entry["heard_ago_ms"].is_u64();
+            nodes["nodes"]
+                .as_array()?
+                .iter()
+                .any(is_connected)
+                .then_some(())
         });
     }
 
     /// Where the engine of the node that joined as this one, from 1, is asked.
-    pub fn engine(&self, number: usize) -> Option<String> {
-        self.agents[number - 1].engine.as_ref().map(Engine::address)
+    pub fn docker_host(&self, number: usize) -> Option<String> {
+        self.agents[number - 1]
+            .docker
+            .as_ref()
+            .map(DockerDaemon::address)
     }
 
     /// Kills the agent of the node that joined as this one, from 1, and starts it again.
@@ -521,26 +533,26 @@ impl Cluster {
         let mut child = child.unwrap_or_else(|| panic!("{node} has no agent"));
         let _ = child.kill();
         let _ = child.wait();
-        kill_all_of(&self.folder.path().join(format!("agent-{node}")));
+        kill_processes_using(&self.folder.path().join(format!("agent-{node}")));
     }
 
     /// Whether the agent of a node has ended by itself.
-    pub fn has_agent_ended(&mut self, number: usize) -> bool {
+    pub fn has_agent_exited(&mut self, number: usize) -> bool {
         let child = self.agents[number - 1].child.as_mut();
         child.is_none_or(|child| matches!(child.try_wait(), Ok(Some(_))))
     }
 
-    fn start_agent(&mut self, number: usize, more: &[&str], variable: Option<(&str, &str)>) {
+    fn start_agent(&mut self, number: usize, extra_args: &[&str], variable: Option<(&str, &str)>) {
         let agent = &self.agents[number - 1];
-        let engine = agent.engine.as_ref().map(Engine::address);
+        let docker = agent.docker.as_ref().map(DockerDaemon::address);
         let mut command = program(&self.binary, self.machine(&format!("a{number}")).as_deref());
         command
             // Its name is the one that its token was made for.
             .args(["agent", "--devices", &agent.devices])
-            .args(more)
+            .args(extra_args)
             .arg("--data")
             .arg(self.folder.path().join(format!("agent-{}", agent.node)))
-            .envs(engine.map(|address| ("DOCKER_HOST", address)))
+            .envs(docker.map(|address| ("DOCKER_HOST", address)))
             .envs(self.agent_path.iter().map(|path| ("PATH", path)))
             .envs(variable)
             .env("PLATFORM_HOME", self.folder.path().join("home-agent"))
@@ -594,8 +606,8 @@ impl Drop for Cluster {
         }
         // Before their machines.
         self.agents.clear();
-        kill_all_of(self.folder.path());
-        if self.machines.is_some() {
+        kill_processes_using(self.folder.path());
+        if self.network.is_some() {
             for id in 1..=self.coordinators.len() as u64 {
                 let _ = Command::new("umount").arg(self.data(id)).status();
             }

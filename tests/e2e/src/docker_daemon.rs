@@ -1,6 +1,6 @@
 //! A container engine of a test's own, which it may stop.
 
-use crate::network_namespaces::network_of;
+use crate::network_namespaces::nsenter_net_option;
 use crate::platform::{finish, signal};
 use crate::preconditions;
 use crate::skip::skip;
@@ -17,17 +17,17 @@ use tempfile::TempDir;
 pub fn path_with(programs: &Path) -> String {
     static PYTHON: OnceLock<String> = OnceLock::new();
     let python = PYTHON.get_or_init(|| {
-        let asks = "import os, sys; print(os.path.dirname(os.path.realpath(sys.executable)))";
-        let asked = Command::new("python3").args(["-c", asks]).output();
-        let told = asked.expect("Python").stdout;
-        String::from_utf8_lossy(&told).trim().to_owned()
+        let script = "import os, sys; print(os.path.dirname(os.path.realpath(sys.executable)))";
+        let output = Command::new("python3").args(["-c", script]).output();
+        let stdout = output.expect("Python").stdout;
+        String::from_utf8_lossy(&stdout).trim().to_owned()
     });
-    let machine = std::env::var("PATH").unwrap_or_default();
-    format!("{}:{python}:{machine}", programs.display())
+    let inherited = std::env::var("PATH").unwrap_or_default();
+    format!("{}:{python}:{inherited}", programs.display())
 }
 
 /// The newest engine, where `tests/images/newest-engine` has unpacked it.
-const NEWEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/engine/dockerd");
+const LATEST_DOCKERD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/engine/dockerd");
 
 const BUILD_IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../images/build");
 
@@ -47,18 +47,18 @@ pub fn require_docker() -> bool {
 }
 
 /// Dropping it ends all that it runs.
-pub struct Engine {
+pub struct DockerDaemon {
     folder: TempDir,
     /// The network namespace that it is in; absent: one that nobody else is in, and no container has a network.
     namespace: Option<String>,
     /// Programs that it finds before the machine's own.
     programs: Option<PathBuf>,
     /// Where the newest engine reads which devices there are by CDI; absent: it is the machine's own engine.
-    device_specifications: Option<PathBuf>,
+    cdi_specs: Option<PathBuf>,
     process: Option<Child>,
 }
 
-impl Engine {
+impl DockerDaemon {
     /// Whether a test can start a daemon of its own. If not, reports the current test as skipped.
     pub fn require() -> bool {
         Self::require_program(preconditions::has_program("dockerd"), "no Docker daemon")
@@ -66,7 +66,10 @@ impl Engine {
 
     /// The same for [`Self::start_newest`].
     pub fn require_newest() -> bool {
-        Self::require_program(Path::new(NEWEST).exists(), "no latest Docker release")
+        Self::require_program(
+            Path::new(LATEST_DOCKERD).exists(),
+            "no latest Docker release",
+        )
     }
 
     fn require_program(is_installed: bool, if_missing: &str) -> bool {
@@ -84,43 +87,43 @@ impl Engine {
     }
 
     /// One with the images that `tests/images/build` makes. `None`: the test is skipped.
-    pub fn start() -> Option<Engine> {
-        Self::require().then(|| Self::start_within(None, None, None))
+    pub fn start() -> Option<DockerDaemon> {
+        Self::require().then(|| Self::start_inner(None, None, None))
     }
 
     /// The same with programs in a folder that it finds before the machine's own.
-    pub fn start_with(programs: &Path) -> Option<Engine> {
-        Self::require().then(|| Self::start_within(None, Some(programs.to_owned()), None))
+    pub fn start_with(programs: &Path) -> Option<DockerDaemon> {
+        Self::require().then(|| Self::start_inner(None, Some(programs.to_owned()), None))
     }
 
     /// The newest one, with the devices that are specified in a folder. What it runs goes on while it is restarted.
     /// Call [`Self::require_newest`] first.
-    pub fn start_newest(programs: &Path, device_specifications: &Path) -> Engine {
-        let specifications = device_specifications.to_owned();
-        Self::start_within(None, Some(programs.to_owned()), Some(specifications))
+    pub fn start_newest(programs: &Path, cdi_specs: &Path) -> DockerDaemon {
+        let specifications = cdi_specs.to_owned();
+        Self::start_inner(None, Some(programs.to_owned()), Some(specifications))
     }
 
     /// One with a bridge, in this network namespace. Call [`Self::require`] first.
-    pub fn start_on(namespace: &str) -> Engine {
-        Self::start_within(Some(namespace.to_owned()), None, None)
+    pub fn start_on(namespace: &str) -> DockerDaemon {
+        Self::start_inner(Some(namespace.to_owned()), None, None)
     }
 
-    fn start_within(
+    fn start_inner(
         namespace: Option<String>,
         programs: Option<PathBuf>,
-        device_specifications: Option<PathBuf>,
-    ) -> Engine {
+        cdi_specs: Option<PathBuf>,
+    ) -> DockerDaemon {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let mut engine = Engine {
+        let mut daemon = DockerDaemon {
             folder,
             namespace,
             programs,
-            device_specifications,
+            cdi_specs,
             process: None,
         };
-        engine.begin();
-        finish(Command::new(BUILD_IMAGES).env("DOCKER_HOST", engine.address())).expect(0);
-        engine
+        daemon.launch();
+        finish(Command::new(BUILD_IMAGES).env("DOCKER_HOST", daemon.address())).expect(0);
+        daemon
     }
 
     /// As `DOCKER_HOST` names it.
@@ -130,19 +133,19 @@ impl Engine {
     }
 
     /// Starts it, and returns when it listens.
-    pub fn begin(&mut self) {
+    pub fn launch(&mut self) {
         let path = |name: &str| self.folder.path().join(name);
         let mut command = match &self.namespace {
             // Of `ip netns exec` it would see no control groups.
             Some(namespace) => {
                 let mut command = Command::new("nsenter");
-                command.arg(network_of(namespace)).arg("dockerd");
+                command.arg(nsenter_net_option(namespace)).arg("dockerd");
                 command
             }
             // An engine without a bridge removes the one that it finds.
             None => {
-                let program = match &self.device_specifications {
-                    Some(_) => NEWEST,
+                let program = match &self.cdi_specs {
+                    Some(_) => LATEST_DOCKERD,
                     None => "dockerd",
                 };
                 let mut command = Command::new("unshare");
@@ -150,7 +153,7 @@ impl Engine {
                 command
             }
         };
-        if let Some(folder) = &self.device_specifications {
+        if let Some(folder) = &self.cdi_specs {
             command.args(["--ip6tables=false", "--live-restore", "--cdi-spec-dir"]);
             // The machine's own client may be older than this engine likes.
             command.arg(folder).env("DOCKER_MIN_API_VERSION", "1.24");
@@ -198,9 +201,9 @@ impl Engine {
     }
 }
 
-impl Drop for Engine {
+impl Drop for DockerDaemon {
     fn drop(&mut self) {
-        if self.device_specifications.is_some() {
+        if self.cdi_specs.is_some() {
             // They would outlive it.
             let all = "docker ps --quiet --all | xargs --no-run-if-empty docker rm --force";
             let removed = Command::new("bash")

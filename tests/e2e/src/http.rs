@@ -7,11 +7,11 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where to ask and as whom.
 #[derive(Debug, Clone)]
-pub struct Http {
+pub struct HttpClient {
     /// The platform's address.
     pub address: SocketAddr,
     /// Bearer token; none: anonymous.
@@ -20,14 +20,14 @@ pub struct Http {
 
 /// An answer, whole.
 #[derive(Debug, Clone)]
-pub struct Reply {
+pub struct HttpResponse {
     /// HTTP status.
     pub status: u16,
     /// Body bytes.
     pub body: Vec<u8>,
 }
 
-impl Reply {
+impl HttpResponse {
     /// The body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
@@ -51,10 +51,10 @@ impl Reply {
     }
 }
 
-impl Http {
+impl HttpClient {
     /// The same address as somebody else.
-    pub fn with_token(&self, token: Option<&str>) -> Http {
-        Http {
+    pub fn with_token(&self, token: Option<&str>) -> HttpClient {
+        HttpClient {
             address: self.address,
             token: token.map(str::to_owned),
         }
@@ -70,13 +70,13 @@ impl Http {
     }
 
     /// A call with a JSON body and an idempotency key; an error means that the outcome is unknown.
-    pub fn change(
+    pub fn send_json(
         &self,
         method: &str,
         path: &str,
         key: &str,
         body: &impl Serialize,
-    ) -> io::Result<Reply> {
+    ) -> io::Result<HttpResponse> {
         let body = serde_json::to_vec(body)?;
         self.send(method, path, Some(key), &body)
     }
@@ -88,11 +88,11 @@ impl Http {
         path: &str,
         key: Option<&str>,
         body: &[u8],
-    ) -> io::Result<Reply> {
-        let mut stream = TcpStream::connect_timeout(&self.address, ANSWER_WITHIN)?;
+    ) -> io::Result<HttpResponse> {
+        let mut stream = TcpStream::connect_timeout(&self.address, TIMEOUT)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_WITHIN))?;
-        stream.set_write_timeout(Some(ANSWER_WITHIN))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         let mut head = format!(
             "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Length: {}\r\nContent-Type: application/json\r\n",
             self.address,
@@ -107,31 +107,31 @@ impl Http {
         head.push_str("\r\n");
         stream.write_all(head.as_bytes())?;
         stream.write_all(body)?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer)?;
-        parse(&answer, method == "HEAD")
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response)?;
+        parse(&response, method == "HEAD")
     }
 }
 
-fn cut(what: &str) -> io::Error {
+fn truncated(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,
         format!("the answer was cut: {what}"),
     )
 }
 
-fn parse(answer: &[u8], head_only: bool) -> io::Result<Reply> {
-    let end = answer
+fn parse(response: &[u8], head_only: bool) -> io::Result<HttpResponse> {
+    let end = response
         .windows(4)
         .position(|four| four == b"\r\n\r\n")
-        .ok_or_else(|| cut("no head"))?;
-    let head = String::from_utf8_lossy(&answer[..end]);
+        .ok_or_else(|| truncated("no head"))?;
+    let head = String::from_utf8_lossy(&response[..end]);
     let mut lines = head.split("\r\n");
     let status: u16 = lines
         .next()
         .and_then(|line| line.split(' ').nth(1))
         .and_then(|text| text.parse().ok())
-        .ok_or_else(|| cut("no status"))?;
+        .ok_or_else(|| truncated("no status"))?;
     let header = |wanted: &str| {
         head.split("\r\n").skip(1).find_map(|line| {
             let (name, value) = line.split_once(':')?;
@@ -139,40 +139,40 @@ fn parse(answer: &[u8], head_only: bool) -> io::Result<Reply> {
                 .then(|| value.trim().to_owned())
         })
     };
-    let rest = &answer[end + 4..];
+    let rest = &response[end + 4..];
     let body = if head_only {
         Vec::new()
     } else if header("transfer-encoding").is_some_and(|value| value.contains("chunked")) {
-        unchunk(rest)?
+        decode_chunked(rest)?
     } else if let Some(length) = header("content-length").and_then(|text| text.parse().ok()) {
         rest.get(..length)
-            .ok_or_else(|| cut("body shorter than promised"))?
+            .ok_or_else(|| truncated("body shorter than promised"))?
             .to_vec()
     } else {
         rest.to_vec()
     };
-    Ok(Reply { status, body })
+    Ok(HttpResponse { status, body })
 }
 
-fn unchunk(mut rest: &[u8]) -> io::Result<Vec<u8>> {
+fn decode_chunked(mut rest: &[u8]) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
     loop {
         let line = rest
             .windows(2)
             .position(|two| two == b"\r\n")
-            .ok_or_else(|| cut("chunk"))?;
+            .ok_or_else(|| truncated("chunk"))?;
         let size = std::str::from_utf8(&rest[..line])
             .ok()
             .and_then(|text| {
                 usize::from_str_radix(text.split(';').next().unwrap_or("").trim(), 16).ok()
             })
-            .ok_or_else(|| cut("chunk size"))?;
+            .ok_or_else(|| truncated("chunk size"))?;
         rest = &rest[line + 2..];
         if size == 0 {
             return Ok(body);
         }
-        body.extend_from_slice(rest.get(..size).ok_or_else(|| cut("chunk"))?);
-        rest = rest.get(size + 2..).ok_or_else(|| cut("chunk end"))?;
+        body.extend_from_slice(rest.get(..size).ok_or_else(|| truncated("chunk"))?);
+        rest = rest.get(size + 2..).ok_or_else(|| truncated("chunk end"))?;
     }
 }
 
@@ -181,11 +181,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_answer_is_an_error_and_never_half_a_body() {
-        let whole = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n";
-        assert_eq!(parse(whole, false).unwrap().body, b"abcde");
-        for length in 0..whole.len() - 4 {
-            assert!(parse(&whole[..length], false).is_err(), "{length}");
+    fn truncated_response_is_an_error() {
+        let complete = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n";
+        assert_eq!(parse(complete, false).unwrap().body, b"abcde");
+        for length in 0..complete.len() - 4 {
+            assert!(parse(&complete[..length], false).is_err(), "{length}");
         }
         assert!(parse(b"HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nab", false).is_err());
     }

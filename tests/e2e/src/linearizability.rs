@@ -10,7 +10,7 @@ use std::time::Instant;
 
 /// What a call did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Did {
+pub enum Operation {
     /// Wrote this value, or perhaps did: nobody answered.
     Write(u64),
     /// Found this value.
@@ -21,45 +21,45 @@ pub enum Did {
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
     /// When it was asked.
-    pub asked: u64,
+    pub start_ns: u64,
     /// When it was answered.
-    pub answered: u64,
+    pub end_ns: u64,
     /// What it did.
-    pub did: Did,
+    pub operation: Operation,
 }
 
 /// Takes down calls from many threads.
 pub struct History {
-    began: Instant,
+    origin: Instant,
     calls: Mutex<Vec<Call>>,
 }
 
 impl History {
     /// Of a value that is this one at first.
-    pub fn of(first: u64) -> History {
+    pub fn new(first: u64) -> History {
         let written = Call {
-            asked: 0,
-            answered: 0,
-            did: Did::Write(first),
+            start_ns: 0,
+            end_ns: 0,
+            operation: Operation::Write(first),
         };
         History {
-            began: Instant::now(),
+            origin: Instant::now(),
             calls: Mutex::new(vec![written]),
         }
     }
 
     /// Now, for [`History::note`].
     pub fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Takes down a call that began at `asked` and ends now, or whose answer never came.
-    pub fn note(&self, asked: u64, did: Did, is_answered: bool) {
-        let answered = if is_answered { self.now() } else { u64::MAX };
+    pub fn record(&self, start_ns: u64, operation: Operation, completed: bool) {
+        let end_ns = if completed { self.now() } else { u64::MAX };
         let call = Call {
-            asked,
-            answered,
-            did,
+            start_ns,
+            end_ns,
+            operation,
         };
         self.calls().push(call);
     }
@@ -86,19 +86,19 @@ struct Zone {
 /// # Errors
 ///
 /// The values that contradict each other.
-pub fn judge(calls: &[Call]) -> Result<(), String> {
+pub fn check(calls: &[Call]) -> Result<(), String> {
     let mut zones: BTreeMap<u64, Zone> = BTreeMap::new();
     for call in calls {
-        let (Did::Write(value) | Did::Read(value)) = call.did;
+        let (Operation::Write(value) | Operation::Read(value)) = call.operation;
         let zone = zones.entry(value).or_insert(Zone {
             value,
             written: None,
             first_end: u64::MAX,
             last_begin: 0,
         });
-        zone.first_end = zone.first_end.min(call.answered);
-        zone.last_begin = zone.last_begin.max(call.asked);
-        if call.did == Did::Write(value) && zone.written.replace(*call).is_some() {
+        zone.first_end = zone.first_end.min(call.end_ns);
+        zone.last_begin = zone.last_begin.max(call.start_ns);
+        if call.operation == Operation::Write(value) && zone.written.replace(*call).is_some() {
             return Err(format!("{value} was written twice"));
         }
     }
@@ -106,26 +106,27 @@ pub fn judge(calls: &[Call]) -> Result<(), String> {
         let Some(written) = zone.written else {
             return Err(format!("{} was read, and nobody wrote it", zone.value));
         };
-        if zone.first_end < written.asked {
+        if zone.first_end < written.start_ns {
             return Err(format!("{} was read before it was written", zone.value));
         }
     }
     // From its first end to its last beginning a value stood without a break.
-    let (mut stood, passing): (Vec<Zone>, Vec<Zone>) = zones
+    let (mut forward, backward): (Vec<Zone>, Vec<Zone>) = zones
         .into_values()
         .partition(|zone| zone.first_end < zone.last_begin);
-    stood.sort_by_key(|zone| zone.first_end);
-    for two in stood.windows(2) {
-        if two[1].first_end < two[0].last_begin {
-            let (one, other) = (two[0].value, two[1].value);
+    forward.sort_by_key(|zone| zone.first_end);
+    for pair in forward.windows(2) {
+        if pair[1].first_end < pair[0].last_begin {
+            let (one, other) = (pair[0].value, pair[1].value);
             return Err(format!("{one} was still read after {other} had been known"));
         }
     }
-    for zone in passing {
-        let around = stood.partition_point(|other| other.first_end < zone.last_begin);
-        let around = around.checked_sub(1).map(|at| stood[at]);
-        if let Some(around) = around.filter(|around| zone.first_end < around.last_begin) {
-            let (one, other) = (zone.value, around.value);
+    for zone in backward {
+        let enclosing = forward.partition_point(|other| other.first_end < zone.last_begin);
+        let enclosing = enclosing.checked_sub(1).map(|at| forward[at]);
+        if let Some(enclosing) = enclosing.filter(|enclosing| zone.first_end < enclosing.last_begin)
+        {
+            let (one, other) = (zone.value, enclosing.value);
             return Err(format!("{one} was written while {other} stood"));
         }
     }
@@ -137,69 +138,81 @@ mod tests {
     use super::*;
     use crate::random::Random;
 
-    fn call(asked: u64, answered: u64, did: Did) -> Call {
+    fn call(start_ns: u64, end_ns: u64, operation: Operation) -> Call {
         Call {
-            asked,
-            answered,
-            did,
+            start_ns,
+            end_ns,
+            operation,
         }
     }
 
     #[test]
-    fn a_value_that_was_replaced_is_not_read_again() {
-        let first = call(0, 0, Did::Write(0));
-        let write = call(1, 4, Did::Write(1));
-        let either = |did| judge(&[first, write, call(2, 3, did)]);
-        assert_eq!(either(Did::Read(0)), Ok(()));
-        assert_eq!(either(Did::Read(1)), Ok(()));
-        assert!(judge(&[first, write, call(5, 6, Did::Read(0))]).is_err());
-        let back = [call(2, 3, Did::Read(1)), call(4, 5, Did::Read(0))];
-        assert!(judge(&[&[first, write], &back[..]].concat()).is_err());
+    fn detects_stale_reads() {
+        let first = call(0, 0, Operation::Write(0));
+        let write = call(1, 4, Operation::Write(1));
+        let either = |operation| check(&[first, write, call(2, 3, operation)]);
+        assert_eq!(either(Operation::Read(0)), Ok(()));
+        assert_eq!(either(Operation::Read(1)), Ok(()));
+        assert!(check(&[first, write, call(5, 6, Operation::Read(0))]).is_err());
+        let back = [
+            call(2, 3, Operation::Read(1)),
+            call(4, 5, Operation::Read(0)),
+        ];
+        assert!(check(&[&[first, write], &back[..]].concat()).is_err());
         // A write that nobody answered may be seen late, or never.
-        let lost = call(1, u64::MAX, Did::Write(1));
-        assert_eq!(judge(&[first, lost, call(5, 6, Did::Read(0))]), Ok(()));
-        let late = [call(5, 6, Did::Read(0)), call(7, 8, Did::Read(1))];
-        assert_eq!(judge(&[&[first, lost], &late[..]].concat()), Ok(()));
+        let lost = call(1, u64::MAX, Operation::Write(1));
+        assert_eq!(
+            check(&[first, lost, call(5, 6, Operation::Read(0))]),
+            Ok(())
+        );
+        let late = [
+            call(5, 6, Operation::Read(0)),
+            call(7, 8, Operation::Read(1)),
+        ];
+        assert_eq!(check(&[&[first, lost], &late[..]].concat()), Ok(()));
     }
 
     /// Tries every order.
-    fn some_order_explains(calls: &[Call], value: Option<u64>) -> bool {
-        let is_next = |call: &&Call| calls.iter().all(|other| other.answered >= call.asked);
+    fn is_linearizable_brute_force(calls: &[Call], value: Option<u64>) -> bool {
+        let is_next = |call: &&Call| calls.iter().all(|other| other.end_ns >= call.start_ns);
         calls.is_empty()
             || calls.iter().enumerate().any(|(at, call)| {
-                let after = match call.did {
-                    Did::Write(written) => Some(written),
-                    Did::Read(read) if value == Some(read) => value,
-                    Did::Read(_) => return false,
+                let after = match call.operation {
+                    Operation::Write(written) => Some(written),
+                    Operation::Read(read) if value == Some(read) => value,
+                    Operation::Read(_) => return false,
                 };
                 let rest = [&calls[..at], &calls[at + 1..]].concat();
-                is_next(&call) && some_order_explains(&rest, after)
+                is_next(&call) && is_linearizable_brute_force(&rest, after)
             })
     }
 
     #[test]
-    fn its_judgement_is_that_of_whoever_tries_every_order() {
+    fn agrees_with_brute_force_search() {
         let mut random = Random::seeded("histories");
-        let mut explained = 0;
+        let mut linearizable = 0;
         for _ in 0..3_000 {
             // Moments are all different, as those of a clock in nanoseconds are.
-            let mut moments: Vec<u64> = (1..=12).collect();
-            for at in (1..moments.len()).rev() {
-                moments.swap(at, random.between(0, at as u64 + 1) as usize);
+            let mut timestamps: Vec<u64> = (1..=12).collect();
+            for at in (1..timestamps.len()).rev() {
+                timestamps.swap(at, random.between(0, at as u64 + 1) as usize);
             }
-            let mut calls = vec![call(0, 0, Did::Write(0))];
-            for (number, two) in (1..).zip(moments.chunks(2)) {
-                let did = if number <= 3 {
-                    Did::Write(number)
+            let mut calls = vec![call(0, 0, Operation::Write(0))];
+            for (number, pair) in (1..).zip(timestamps.chunks(2)) {
+                let operation = if number <= 3 {
+                    Operation::Write(number)
                 } else {
-                    Did::Read(random.between(0, 4))
+                    Operation::Read(random.between(0, 4))
                 };
-                calls.push(call(two[0].min(two[1]), two[0].max(two[1]), did));
+                calls.push(call(pair[0].min(pair[1]), pair[0].max(pair[1]), operation));
             }
-            let expected = some_order_explains(&calls, None);
-            assert_eq!(judge(&calls).is_ok(), expected, "{calls:?}");
-            explained += usize::from(expected);
+            let expected = is_linearizable_brute_force(&calls, None);
+            assert_eq!(check(&calls).is_ok(), expected, "{calls:?}");
+            linearizable += usize::from(expected);
         }
-        assert!((300..2_700).contains(&explained), "{explained} of 3,000");
+        assert!(
+            (300..2_700).contains(&linearizable),
+            "{linearizable} of 3,000"
+        );
     }
 }

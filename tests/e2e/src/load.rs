@@ -7,35 +7,35 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Between two writes of one writer, so that the store has the processor.
-const PAUSE: Duration = Duration::from_millis(1);
+const WRITE_INTERVAL: Duration = Duration::from_millis(1);
 /// How long writers may wait for their next answers.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Answers to each writer that show that something holds, and did not only end.
-const SEVERAL: u64 = 6;
+const MIN_RESPONSES: u64 = 6;
 
 /// What a store says to a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum WriteOutcome {
     /// It keeps every record of this writer up to this one.
-    Kept(u64),
+    Acknowledged(u64),
     /// It keeps nothing of this write, which may be tried again.
-    Refused,
+    Rejected,
     /// It can take no more, or has lost what it had acknowledged, and says why. The writer ends.
     Failed(String),
 }
 
 /// What one writer was told.
 #[derive(Default)]
-struct Told {
-    kept: AtomicU64,
-    refused: AtomicU64,
+struct WriterStats {
+    acknowledged: AtomicU64,
+    rejected: AtomicU64,
     failed: OnceLock<String>,
 }
 
 /// Writers, and what they were told.
 pub struct Load {
-    writers: Vec<Told>,
-    is_over: AtomicBool,
+    writers: Vec<WriterStats>,
+    is_done: AtomicBool,
 }
 
 impl Load {
@@ -43,84 +43,92 @@ impl Load {
     /// next record, from 1.
     pub async fn during(
         writers: usize,
-        write: impl AsyncFn(usize, u64) -> Answer,
+        write: impl AsyncFn(usize, u64) -> WriteOutcome,
         fault: impl AsyncFnOnce(&Self),
     ) -> Self {
         let load = Self {
-            writers: (0..writers).map(|_| Told::default()).collect(),
-            is_over: AtomicBool::new(false),
+            writers: (0..writers).map(|_| WriterStats::default()).collect(),
+            is_done: AtomicBool::new(false),
         };
         let writing = (0..writers).map(|writer| load.write(writer, &write));
         futures::join!(join_all(writing), async {
-            load.is_kept().await;
+            load.wait_for_acks().await;
             fault(&load).await;
-            load.is_over.store(true, Ordering::SeqCst);
+            load.is_done.store(true, Ordering::SeqCst);
         });
         load
     }
 
-    async fn write(&self, writer: usize, write: &impl AsyncFn(usize, u64) -> Answer) {
-        let told = &self.writers[writer];
-        while !self.is_over.load(Ordering::SeqCst) {
-            match write(writer, told.kept.load(Ordering::SeqCst) + 1).await {
-                Answer::Kept(through) => told.kept.store(through, Ordering::SeqCst),
-                Answer::Refused => {
-                    told.refused.fetch_add(1, Ordering::SeqCst);
+    async fn write(&self, writer: usize, write: &impl AsyncFn(usize, u64) -> WriteOutcome) {
+        let stats = &self.writers[writer];
+        while !self.is_done.load(Ordering::SeqCst) {
+            match write(writer, stats.acknowledged.load(Ordering::SeqCst) + 1).await {
+                WriteOutcome::Acknowledged(through) => {
+                    stats.acknowledged.store(through, Ordering::SeqCst)
                 }
-                Answer::Failed(why) => {
-                    let _ = told.failed.set(why);
+                WriteOutcome::Rejected => {
+                    stats.rejected.fetch_add(1, Ordering::SeqCst);
+                }
+                WriteOutcome::Failed(reason) => {
+                    let _ = stats.failed.set(reason);
                     return;
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(WRITE_INTERVAL).await;
         }
     }
 
     /// The last record that was acknowledged, by writer.
-    pub fn kept(&self) -> Vec<u64> {
-        let kept = self.writers.iter().map(|told| &told.kept);
-        kept.map(|kept| kept.load(Ordering::SeqCst)).collect()
+    pub fn acknowledged(&self) -> Vec<u64> {
+        let acknowledged = self.writers.iter().map(|stats| &stats.acknowledged);
+        acknowledged
+            .map(|acknowledged| acknowledged.load(Ordering::SeqCst))
+            .collect()
     }
 
     /// Why writers ended.
     pub fn failures(&self) -> Vec<String> {
-        let failures = self.writers.iter().filter_map(|told| told.failed.get());
+        let failures = self.writers.iter().filter_map(|stats| stats.failed.get());
         failures.cloned().collect()
     }
 
     /// Waits until several more records of each writer are acknowledged.
-    pub async fn is_kept(&self) {
-        self.until_more("acknowledged", |told| told.kept.load(Ordering::SeqCst))
-            .await;
-    }
-
-    /// Waits until several more writes of each writer are refused.
-    pub async fn is_refused(&self) {
-        self.until_more("refused", |told| told.refused.load(Ordering::SeqCst))
-            .await;
-    }
-
-    /// Waits until each writer has had several more answers of whatever kind, or has ended.
-    pub async fn is_answered(&self) {
-        self.until_more("answered", |told| match told.failed.get() {
-            Some(_) => u64::MAX,
-            None => told.kept.load(Ordering::SeqCst) + told.refused.load(Ordering::SeqCst),
+    pub async fn wait_for_acks(&self) {
+        self.wait_for_progress("acknowledged", |stats| {
+            stats.acknowledged.load(Ordering::SeqCst)
         })
         .await;
     }
 
-    async fn until_more(&self, what: &str, count: impl Fn(&Told) -> u64) {
+    /// Waits until several more writes of each writer are refused.
+    pub async fn wait_for_rejections(&self) {
+        self.wait_for_progress("refused", |stats| stats.rejected.load(Ordering::SeqCst))
+            .await;
+    }
+
+    /// Waits until each writer has had several more answers of whatever kind, or has ended.
+    pub async fn wait_for_responses(&self) {
+        self.wait_for_progress("answered", |stats| match stats.failed.get() {
+            Some(_) => u64::MAX,
+            None => {
+                stats.acknowledged.load(Ordering::SeqCst) + stats.rejected.load(Ordering::SeqCst)
+            }
+        })
+        .await;
+    }
+
+    async fn wait_for_progress(&self, what: &str, count: impl Fn(&WriterStats) -> u64) {
         let counts = || self.writers.iter().map(&count).collect::<Vec<_>>();
-        let (before, began) = (counts(), Instant::now());
-        let has_more = |(now, before): (u64, &u64)| now >= before.saturating_add(SEVERAL);
+        let (before, started) = (counts(), Instant::now());
+        let has_more = |(now, before): (u64, &u64)| now >= before.saturating_add(MIN_RESPONSES);
         while !counts().into_iter().zip(&before).all(has_more) {
             assert!(
-                began.elapsed() < PATIENCE,
+                started.elapsed() < TIMEOUT,
                 "{what}: {before:?}, now {:?}; {:?}",
                 counts(),
                 self.failures()
             );
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(WRITE_INTERVAL).await;
         }
     }
 }

@@ -9,45 +9,45 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Several machines; dropping it takes them away.
-pub struct Machines {
+pub struct VirtualNetwork {
     /// Of all namespaces of this network.
     prefix: String,
     names: Vec<String>,
 }
 
-impl Machines {
+impl VirtualNetwork {
     /// Machines of these names.
     ///
     /// # Errors
     ///
     /// Why this machine cannot have any: it takes root, `ip` and `iptables`.
-    pub fn start(names: &[&str]) -> Result<Machines, String> {
+    pub fn start(names: &[&str]) -> Result<VirtualNetwork, String> {
         static NETWORKS: AtomicU32 = AtomicU32::new(0);
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
-        let machines = Machines {
+        let network = VirtualNetwork {
             prefix: format!("platform-{}-{number}", std::process::id()),
             names: names.iter().map(|name| (*name).to_owned()).collect(),
         };
-        let switch = machines.namespace("switch");
+        let switch = network.namespace("switch");
         ip(&["netns", "add", &switch])?;
         ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"])?;
         ip(&["-n", &switch, "link", "set", "switch", "up"])?;
         for name in names {
-            let machine = machines.namespace(name);
+            let machine = network.namespace(name);
             ip(&["netns", "add", &machine])?;
             // Both ends of a wire.
-            let wire = ["link", "add", name, "type", "veth", "peer", "name", "eth0"];
-            let wire = [&["-n", &switch], &wire[..], &["netns", &machine]].concat();
-            ip(&wire)?;
+            let veth_pair = ["link", "add", name, "type", "veth", "peer", "name", "eth0"];
+            let veth_pair = [&["-n", &switch], &veth_pair[..], &["netns", &machine]].concat();
+            ip(&veth_pair)?;
             let up = ["link", "set", name, "master", "switch", "up"];
             ip(&[&["-n", &switch], &up[..]].concat())?;
-            let address = format!("{}/24", machines.address(name));
+            let address = format!("{}/24", network.address(name));
             ip(&["-n", &machine, "address", "add", &address, "dev", "eth0"])?;
             ip(&["-n", &machine, "link", "set", "eth0", "up"])?;
             ip(&["-n", &machine, "link", "set", "lo", "up"])?;
         }
-        machines.firewall(names[0], &["-L", "INPUT"])?;
-        Ok(machines)
+        network.firewall(names[0], &["-L", "INPUT"])?;
+        Ok(network)
     }
 
     /// The network namespace that a machine is.
@@ -64,17 +64,17 @@ impl Machines {
 
     /// A program as a machine would run it. The process is the program's own.
     pub fn command(&self, name: &str, program: impl AsRef<OsStr>) -> Command {
-        within(&self.namespace(name), program)
+        command_in_namespace(&self.namespace(name), program)
     }
 
     fn firewall(&self, name: &str, rule: &[&str]) -> Result<(), String> {
         let mut command = self.command(name, "iptables");
-        succeed(command.arg("--wait").args(rule))
+        run_checked(command.arg("--wait").args(rule))
     }
 
     /// Loses all that one machine sends to another from now on.
     #[track_caller]
-    pub fn cut(&self, from: &str, to: &str) {
+    pub fn partition(&self, from: &str, to: &str) {
         let source = self.address(from).to_string();
         let rule = ["-A", "INPUT", "--source", &source, "-j", "DROP"];
         self.firewall(to, &rule)
@@ -91,7 +91,7 @@ impl Machines {
     }
 }
 
-impl Drop for Machines {
+impl Drop for VirtualNetwork {
     fn drop(&mut self) {
         for name in self.names.iter().map(String::as_str).chain(["switch"]) {
             // One that was never made is none to take away.
@@ -101,12 +101,12 @@ impl Drop for Machines {
 }
 
 /// The option of `nsenter` for a network namespace.
-pub(crate) fn network_of(namespace: &str) -> String {
+pub(crate) fn nsenter_net_option(namespace: &str) -> String {
     format!("--net=/run/netns/{namespace}")
 }
 
 /// A program in a network namespace.
-pub(crate) fn within(namespace: &str, program: impl AsRef<OsStr>) -> Command {
+pub(crate) fn command_in_namespace(namespace: &str, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("ip");
     command
         .args(["netns", "exec", namespace])
@@ -115,16 +115,16 @@ pub(crate) fn within(namespace: &str, program: impl AsRef<OsStr>) -> Command {
 }
 
 fn ip(arguments: &[&str]) -> Result<(), String> {
-    succeed(Command::new("ip").args(arguments))
+    run_checked(Command::new("ip").args(arguments))
 }
 
-fn succeed(command: &mut Command) -> Result<(), String> {
+fn run_checked(command: &mut Command) -> Result<(), String> {
     let output = command
         .output()
         .map_err(|error| format!("{command:?}: {error}"))?;
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{command:?}: {}", said.trim()))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{command:?}: {}", stderr.trim()))
 }

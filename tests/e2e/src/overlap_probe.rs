@@ -9,29 +9,34 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Exit code of an attempt that another was still alive beside.
-pub const TAKEN: i64 = 9;
+pub const OVERLAP_EXIT_CODE: i64 = 9;
 
 /// One such run.
-pub struct Exclusive {
+pub struct OverlapProbe {
     /// Its id.
     pub id: String,
     /// Numbers of the attempts that had the lock, one a line.
-    held: PathBuf,
+    holders: PathBuf,
 }
 
-impl Exclusive {
+impl OverlapProbe {
     /// Submits it: first for one pool, then for the default one.
-    pub fn submit(platform: &Platform, name: &str, pool: &str, on_disconnect: Value) -> Exclusive {
+    pub fn submit(
+        platform: &Platform,
+        name: &str,
+        pool: &str,
+        on_disconnect: Value,
+    ) -> OverlapProbe {
         let lock = platform.folder().join(format!("{name}.lock"));
-        let held = platform.folder().join(format!("{name}.held"));
+        let holders = platform.folder().join(format!("{name}.held"));
         let script = format!(
             "echo $PLATFORM_ATTEMPT >> '{}'; exec sleep 1000",
-            held.display()
+            holders.display()
         );
         let spec = json!({
             "name": name,
             "command": [
-                "flock", "--nonblock", "--conflict-exit-code", TAKEN.to_string(), lock,
+                "flock", "--nonblock", "--conflict-exit-code", OVERLAP_EXIT_CODE.to_string(), lock,
                 "sh", "-c", script
             ],
             "gpus": 1,
@@ -41,7 +46,7 @@ impl Exclusive {
             "tags": {"team": "nlp"},
         });
         let id = platform.submit(name, &spec);
-        Exclusive { id, held }
+        OverlapProbe { id, holders }
     }
 
     /// Waits until this attempt has the lock. No other may have ended because it was taken.
@@ -50,20 +55,23 @@ impl Exclusive {
         let line = number.to_string();
         eventually(&format!("attempt {number} of {} lives", self.id), || {
             let run = platform.run(&self.id);
-            assert_ne!(run["exit_code"], TAKEN, "two attempts lived at once");
-            let held = fs::read_to_string(&self.held).ok()?;
-            (held.lines().last() == Some(&line)).then_some(())
+            assert_ne!(
+                run["exit_code"], OVERLAP_EXIT_CODE,
+                "two attempts lived at once"
+            );
+            let holders = fs::read_to_string(&self.holders).ok()?;
+            (holders.lines().last() == Some(&line)).then_some(())
         });
     }
 
     /// The attempts that have had the lock so far.
     pub fn attempts(&self) -> usize {
-        fs::read_to_string(&self.held).map_or(0, |held| held.lines().count())
+        fs::read_to_string(&self.holders).map_or(0, |holders| holders.lines().count())
     }
 
     /// Milliseconds from the end of an attempt on one node to the start of the next on another; both
     /// have the same clock here.
-    pub fn distance_ms(&self, (ended_on, number): (&Path, u32), started_on: &Path) -> f64 {
+    pub fn gap_ms(&self, (ended_on, number): (&Path, u32), started_on: &Path) -> f64 {
         let at_us = |node: &Path, attempt: u32, file: &str| {
             let folder = format!("attempts/{}-{attempt}-0", self.id);
             let path = node.join(folder).join(file);

@@ -1,7 +1,7 @@
 //! One platform in a folder of its own: started, killed, started again, asked by its own binary.
 
 use crate::binary::binary;
-use crate::http::Http;
+use crate::http::HttpClient;
 use crate::ports::free_address;
 use crate::wait::eventually;
 use serde_json::Value;
@@ -38,7 +38,7 @@ impl Default for Options {
 
 /// How a command ended.
 #[derive(Debug)]
-pub struct Finished {
+pub struct CommandOutput {
     /// Exit code; 128+N for signal N, as a shell says it.
     pub code: i32,
     /// Standard output.
@@ -47,7 +47,7 @@ pub struct Finished {
     pub stderr: String,
 }
 
-impl Finished {
+impl CommandOutput {
     /// Standard output of a command that must have ended with `code`.
     #[track_caller]
     pub fn expect(&self, code: i32) -> &str {
@@ -103,7 +103,7 @@ impl Platform {
     pub fn start_with(options: Options) -> Platform {
         let mut platform = Self::prepare(options);
         platform.launch();
-        platform.ready();
+        platform.wait_until_ready();
         platform
     }
 
@@ -120,7 +120,8 @@ impl Platform {
             address: None,
             token: String::new(),
         };
-        fs::create_dir(platform.empty()).unwrap_or_else(|error| panic!("no empty folder: {error}"));
+        fs::create_dir(platform.work_folder())
+            .unwrap_or_else(|error| panic!("no empty folder: {error}"));
         platform
     }
 
@@ -135,7 +136,7 @@ impl Platform {
     }
 
     /// A folder without anything to pack, where commands run unless told otherwise.
-    fn empty(&self) -> PathBuf {
+    fn work_folder(&self) -> PathBuf {
         self.folder.path().join("empty")
     }
 
@@ -185,7 +186,7 @@ impl Platform {
 
     /// Waits until it answers and its node is connected.
     #[track_caller]
-    pub fn ready(&mut self) {
+    pub fn wait_until_ready(&mut self) {
         eventually("the platform answers", || {
             if let Some(status) = self
                 .child
@@ -194,8 +195,8 @@ impl Platform {
             {
                 panic!("`platform up` ended with {status}: {}", self.log());
             }
-            self.find();
-            let http = Http {
+            self.load_client_config();
+            let http = HttpClient {
                 address: self.address?,
                 token: Some(self.token.clone()),
             };
@@ -210,7 +211,7 @@ impl Platform {
     }
 
     /// Reads where it listens and with which token, once it has written them.
-    pub fn find(&mut self) -> Option<()> {
+    pub fn load_client_config(&mut self) -> Option<()> {
         let text = fs::read_to_string(self.home().join("client.json")).ok()?;
         let client: Value = serde_json::from_str(&text).ok()?;
         let url = client["url"].as_str()?;
@@ -243,22 +244,22 @@ impl Platform {
     pub fn crash_and_restart(&mut self) {
         self.kill();
         self.launch();
-        self.ready();
+        self.wait_until_ready();
     }
 
     /// Process id of `platform up`.
-    pub fn process(&self) -> Option<u32> {
+    pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
     /// The exit status of `platform up`, when it has ended by itself.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.as_mut()?.try_wait().ok().flatten()
     }
 
     /// HTTP as the local administrator.
-    pub fn http(&self) -> Http {
-        Http {
+    pub fn http(&self) -> HttpClient {
+        HttpClient {
             address: self.address.unwrap_or_else(|| panic!("it was never ready")),
             token: Some(self.token.clone()),
         }
@@ -274,7 +275,7 @@ impl Platform {
         let mut command = Command::new(binary());
         command
             .args(arguments)
-            .current_dir(self.empty())
+            .current_dir(self.work_folder())
             .env("PLATFORM_HOME", self.home())
             .env("NO_COLOR", "1");
         for name in [
@@ -294,13 +295,13 @@ impl Platform {
 
     /// Runs the binary to its end.
     #[track_caller]
-    pub fn cli(&self, arguments: &[&str]) -> Finished {
+    pub fn cli(&self, arguments: &[&str]) -> CommandOutput {
         finish(&mut self.command(arguments))
     }
 
     /// Runs the binary to its end in a folder.
     #[track_caller]
-    pub fn cli_in(&self, folder: &Path, arguments: &[&str]) -> Finished {
+    pub fn cli_in(&self, folder: &Path, arguments: &[&str]) -> CommandOutput {
         finish(self.command(arguments).current_dir(folder))
     }
 
@@ -309,9 +310,9 @@ impl Platform {
         let folder = self.folder.path().join(name);
         for (path, content) in files {
             let path = folder.join(path);
-            let made = fs::create_dir_all(path.parent().unwrap_or(&folder))
+            let written = fs::create_dir_all(path.parent().unwrap_or(&folder))
                 .and_then(|()| fs::write(&path, content));
-            made.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+            written.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         }
         folder
     }
@@ -320,12 +321,12 @@ impl Platform {
     #[track_caller]
     pub fn submit(&self, key: &str, spec: &Value) -> String {
         let body = serde_json::json!({ "spec": spec });
-        let reply = self.http().change("POST", "/v1/runs", key, &body);
+        let reply = self.http().send_json("POST", "/v1/runs", key, &body);
         let reply = reply.unwrap_or_else(|error| panic!("submit: {error}"));
-        let answer = reply.expect_ok();
-        answer["run"]["id"]
+        let response = reply.expect_ok();
+        response["run"]["id"]
             .as_str()
-            .unwrap_or_else(|| panic!("no run in {answer}"))
+            .unwrap_or_else(|| panic!("no run in {response}"))
             .to_owned()
     }
 
@@ -372,18 +373,18 @@ impl Drop for Platform {
             eprintln!("--- platform up said:\n{}", self.log());
         }
         self.kill();
-        kill_all_of(self.folder.path());
+        kill_processes_using(self.folder.path());
     }
 }
 
 /// Runs a command to its end.
 #[track_caller]
-pub fn finish(command: &mut Command) -> Finished {
+pub fn finish(command: &mut Command) -> CommandOutput {
     let output = command
         .stdin(Stdio::null())
         .output()
         .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-    Finished {
+    CommandOutput {
         code: code(output.status),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -400,29 +401,29 @@ pub fn code(status: ExitStatus) -> i32 {
 }
 
 /// Sends a signal to a process that this test started.
-pub fn signal(process: u32, signal: rustix::process::Signal) {
-    if let Some(process) = rustix::process::Pid::from_raw(process.cast_signed()) {
-        let _ = rustix::process::kill_process(process, signal);
+pub fn signal(pid: u32, signal: rustix::process::Signal) {
+    if let Some(pid) = rustix::process::Pid::from_raw(pid.cast_signed()) {
+        let _ = rustix::process::kill_process(pid, signal);
     }
 }
 
 /// Ends every process that was started with this folder in its arguments or its environment: the
 /// launcher and workloads outlive `platform up` by design.
-pub fn kill_all_of(folder: &Path) {
+pub fn kill_processes_using(folder: &Path) {
     let needle = folder.as_os_str().as_encoded_bytes();
     let this = std::process::id();
     // Twice: a process may fork between the reading and the killing.
     for _ in 0..2 {
-        for process in processes() {
-            if process == this {
+        for pid in processes() {
+            if pid == this {
                 continue;
             }
             let mentions = |file: &str| {
-                fs::read(format!("/proc/{process}/{file}"))
+                fs::read(format!("/proc/{pid}/{file}"))
                     .is_ok_and(|content| content.windows(needle.len()).any(|part| part == needle))
             };
             if mentions("cmdline") || mentions("environ") {
-                signal(process, rustix::process::Signal::KILL);
+                signal(pid, rustix::process::Signal::KILL);
             }
         }
     }

@@ -27,7 +27,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn a_reserved_port_refuses_connections_and_is_for_a_server_alone() {
+    fn reserved_port_refuses_connections_until_server_listens() {
         let address = free_address();
         assert!(TcpStream::connect(address).is_err());
         assert!(TcpSocket::new_v4().unwrap().bind(address).is_err());

@@ -1,7 +1,7 @@
 //! A PostgreSQL of the tests' own: a throwaway cluster in a temporary folder, behind a Unix socket,
 //! ended and removed with the test process however that ends.
 
-use crate::platform::{Finished, finish};
+use crate::platform::{CommandOutput, finish};
 use crate::skip::skip;
 use crate::wait::eventually;
 use std::fs;
@@ -14,11 +14,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// The server refuses to run as root.
-const UNPRIVILEGED: &str = "nobody";
+const UNPRIVILEGED_USER: &str = "nobody";
 /// Makes a cluster, starts and stops its server on a word, and removes all of it when the pipe closes: the
 /// kernel closes it for a process that is killed, too. `QUIT` is a stop without a checkpoint, as after a
 /// loss of power. `fsync` is off: what a test holds dear is lost with its folder anyway.
-const KEEPER: &str = r#"
+const SUPERVISOR_SCRIPT: &str = r#"
 programs=$1 folder=$2 server=
 "$programs/initdb" --pgdata "$folder/data" --username=postgres --auth=trust --no-sync \
   --encoding=UTF8 --no-locale >"$folder/log" 2>&1 || cat "$folder/log" >&2
@@ -46,8 +46,8 @@ const TEMPLATE: &str = "prepared";
 pub struct Postgres {
     folder: PathBuf,
     programs: PathBuf,
-    keeper: Child,
-    words: Mutex<Option<ChildStdin>>,
+    supervisor: Child,
+    control: Mutex<Option<ChildStdin>>,
     databases: AtomicU32,
 }
 
@@ -90,21 +90,21 @@ impl Postgres {
             chown(&folder, Some(user), Some(group))
                 .unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
         }
-        let mut keeper = Command::new("sh");
-        keeper
-            .args(["-c", KEEPER, "keeper"])
+        let mut supervisor = Command::new("sh");
+        supervisor
+            .args(["-c", SUPERVISOR_SCRIPT, "keeper"])
             .arg(&programs)
             .arg(&folder)
             .stdin(Stdio::piped())
             .stdout(Stdio::null());
-        let mut keeper = run_as(&mut keeper, user)
+        let mut supervisor = run_as(&mut supervisor, user)
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start sh: {error}"));
         let postgres = Postgres {
             folder,
             programs,
-            words: Mutex::new(keeper.stdin.take()),
-            keeper,
+            control: Mutex::new(supervisor.stdin.take()),
+            supervisor,
             databases: AtomicU32::new(0),
         };
         postgres.resume();
@@ -118,8 +118,8 @@ impl Postgres {
     /// URL of a new database, for its least privileged user.
     pub fn database(&self) -> String {
         let name = format!("test_{}", self.databases.fetch_add(1, Ordering::Relaxed));
-        let made = format!("CREATE DATABASE {name} TEMPLATE {TEMPLATE}");
-        self.sql("postgres", &made).expect(0);
+        let statement = format!("CREATE DATABASE {name} TEMPLATE {TEMPLATE}");
+        self.sql("postgres", &statement).expect(0);
         format!(
             "postgres://platform:p%2F4ss@localhost/{name}?host={}",
             self.folder.display()
@@ -129,12 +129,12 @@ impl Postgres {
     /// Removes a database: each takes 8 MB, and a property makes many.
     pub fn remove(&self, url: &str) {
         let name = url.split(['/', '?']).nth(3).unwrap_or_default();
-        let removed = format!("DROP DATABASE {name} WITH (FORCE)");
-        self.sql("postgres", &removed).expect(0);
+        let statement = format!("DROP DATABASE {name} WITH (FORCE)");
+        self.sql("postgres", &statement).expect(0);
     }
 
     /// Runs statements in a database: by its URL as its user, by its name as the server's administrator.
-    pub fn sql(&self, database: &str, statements: &str) -> Finished {
+    pub fn sql(&self, database: &str, statements: &str) -> CommandOutput {
         let mut psql = Command::new(self.programs.join("psql"));
         psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align"])
             .args(["--set=ON_ERROR_STOP=1", "--username=postgres"])
@@ -145,7 +145,7 @@ impl Postgres {
     }
 
     /// The file of a table, with all that was written until now.
-    pub fn file_of(&self, url: &str, table: &str) -> PathBuf {
+    pub fn table_file(&self, url: &str, table: &str) -> PathBuf {
         let path = format!("SELECT pg_relation_filepath('{table}')");
         let path = self.sql(url, &path);
         self.sql("postgres", "CHECKPOINT").expect(0);
@@ -154,24 +154,27 @@ impl Postgres {
 
     /// Stops it at once, as a crash does.
     pub fn stop(&self) {
-        self.say("stop");
-        eventually("PostgreSQL has stopped", || (!self.answers()).then_some(()));
+        self.send_command("stop");
+        eventually("PostgreSQL has stopped", || {
+            (!self.is_ready()).then_some(())
+        });
     }
 
     /// Starts it again, and waits until it answers.
     pub fn resume(&self) {
-        self.say("start");
-        eventually("PostgreSQL answers", || self.answers().then_some(()));
+        self.send_command("start");
+        eventually("PostgreSQL answers", || self.is_ready().then_some(()));
     }
 
-    fn say(&self, word: &str) {
-        let mut words = self.words.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(words) = words.as_mut() {
-            writeln!(words, "{word}").unwrap_or_else(|error| panic!("the keeper is gone: {error}"));
+    fn send_command(&self, command: &str) {
+        let mut control = self.control.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(control) = control.as_mut() {
+            writeln!(control, "{command}")
+                .unwrap_or_else(|error| panic!("the keeper is gone: {error}"));
         }
     }
 
-    fn answers(&self) -> bool {
+    fn is_ready(&self) -> bool {
         let mut ready = Command::new(self.programs.join("pg_isready"));
         finish(ready.arg("--quiet").arg("--host").arg(&self.folder)).code == 0
     }
@@ -179,9 +182,12 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        let words = self.words.get_mut().unwrap_or_else(PoisonError::into_inner);
-        drop(words.take());
-        let _ = self.keeper.wait();
+        let control = self
+            .control
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner);
+        drop(control.take());
+        let _ = self.supervisor.wait();
     }
 }
 
@@ -207,8 +213,8 @@ fn programs() -> Option<PathBuf> {
 }
 
 /// User and group to run the server as; none when this is not root, and may run it itself.
-fn unprivileged(made_by_this: &Path) -> Option<(u32, u32)> {
-    let owner = fs::metadata(made_by_this).ok()?.uid();
+fn unprivileged(own_folder: &Path) -> Option<(u32, u32)> {
+    let owner = fs::metadata(own_folder).ok()?.uid();
     if owner != 0 {
         return None;
     }
@@ -221,9 +227,9 @@ fn unprivileged(made_by_this: &Path) -> Option<(u32, u32)> {
             fields.next()?,
             fields.next()?,
         );
-        (name == UNPRIVILEGED).then(|| Some((user.parse().ok()?, group.parse().ok()?)))?
+        (name == UNPRIVILEGED_USER).then(|| Some((user.parse().ok()?, group.parse().ok()?)))?
     });
-    Some(user.unwrap_or_else(|| panic!("no user {UNPRIVILEGED} to run PostgreSQL as")))
+    Some(user.unwrap_or_else(|| panic!("no user {UNPRIVILEGED_USER} to run PostgreSQL as")))
 }
 
 fn run_as(command: &mut Command, user: Option<(u32, u32)>) -> &mut Command {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// A direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Direction {
     /// From who connected to who was connected to.
     Up,
     /// The answers.
@@ -28,41 +28,46 @@ pub struct Proxy {
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
-    longest_delay: Duration,
+    max_delay: Duration,
 }
 
 struct State {
-    cut: Option<Way>,
+    blocked: Option<Direction>,
     random: Random,
 }
 
 impl Proxy {
     /// In front of this address. Each piece is delayed by up to so much, as the seed says.
-    pub fn start(target: SocketAddr, random: Random, longest_delay: Duration) -> Proxy {
+    pub fn start(target: SocketAddr, random: Random, max_delay: Duration) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0")
             .unwrap_or_else(|error| panic!("no port for a proxy: {error}"));
         let address = listener
             .local_addr()
             .unwrap_or_else(|error| panic!("no address of a proxy: {error}"));
         let shared = Arc::new(Shared {
-            state: Mutex::new(State { cut: None, random }),
+            state: Mutex::new(State {
+                blocked: None,
+                random,
+            }),
             changed: Condvar::new(),
-            longest_delay,
+            max_delay,
         });
         let for_connections = Arc::clone(&shared);
         // Ends with the process: a test's proxies are few.
         thread::spawn(move || {
-            for near in listener.incoming().flatten() {
-                let Ok(far) = TcpStream::connect(target) else {
+            for client in listener.incoming().flatten() {
+                let Ok(server) = TcpStream::connect(target) else {
                     continue;
                 };
-                let _ = (near.set_nodelay(true), far.set_nodelay(true));
-                let (Ok(near_back), Ok(far_back)) = (near.try_clone(), far.try_clone()) else {
+                let _ = (client.set_nodelay(true), server.set_nodelay(true));
+                let (Ok(client_writer), Ok(server_reader)) =
+                    (client.try_clone(), server.try_clone())
+                else {
                     continue;
                 };
                 let (up, down) = (Arc::clone(&for_connections), Arc::clone(&for_connections));
-                thread::spawn(move || up.carry(Way::Up, near, far));
-                thread::spawn(move || down.carry(Way::Down, far_back, near_back));
+                thread::spawn(move || up.forward(Direction::Up, client, server));
+                thread::spawn(move || down.forward(Direction::Down, server_reader, client_writer));
             }
         });
         Proxy { address, shared }
@@ -74,13 +79,13 @@ impl Proxy {
     }
 
     /// Lets nothing through this way until it is healed.
-    pub fn cut(&self, way: Way) {
-        self.shared.state().cut = Some(way);
+    pub fn block(&self, direction: Direction) {
+        self.shared.state().blocked = Some(direction);
     }
 
     /// Lets everything through, first what has waited.
     pub fn heal(&self) {
-        self.shared.state().cut = None;
+        self.shared.state().blocked = None;
         self.shared.changed.notify_all();
     }
 }
@@ -90,12 +95,12 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn carry(&self, way: Way, mut from: TcpStream, mut to: TcpStream) {
-        let mut piece = [0; 64 << 10];
+    fn forward(&self, direction: Direction, mut from: TcpStream, mut to: TcpStream) {
+        let mut chunk = [0; 64 << 10];
         loop {
-            let read = from.read(&mut piece).unwrap_or(0);
-            self.wait(way);
-            if read == 0 || to.write_all(&piece[..read]).is_err() {
+            let read = from.read(&mut chunk).unwrap_or(0);
+            self.wait(direction);
+            if read == 0 || to.write_all(&chunk[..read]).is_err() {
                 let _ = to.shutdown(Shutdown::Write);
                 let _ = from.shutdown(Shutdown::Read);
                 return;
@@ -104,16 +109,16 @@ impl Shared {
     }
 
     /// Until the piece in hand may go on.
-    fn wait(&self, way: Way) {
+    fn wait(&self, direction: Direction) {
         let mut state = self.state();
-        let longest_us = u64::try_from(self.longest_delay.as_micros()).unwrap_or(u64::MAX);
-        let delay = Duration::from_micros(state.random.between(0, longest_us.max(1)));
+        let max_delay_us = u64::try_from(self.max_delay.as_micros()).unwrap_or(u64::MAX);
+        let delay = Duration::from_micros(state.random.between(0, max_delay_us.max(1)));
         if !delay.is_zero() {
             drop(state);
             thread::sleep(delay);
             state = self.state();
         }
-        while state.cut == Some(way) {
+        while state.blocked == Some(direction) {
             state = self
                 .changed
                 .wait(state)

@@ -39,13 +39,13 @@ impl SecondNode {
     }
 
     /// With a wall clock that is off by as many seconds as stand in this file.
-    pub fn join_with_clock(platform: &Platform, pool: &str, moved_s: &Path) -> SecondNode {
+    pub fn join_with_clock(platform: &Platform, pool: &str, offset_file: &Path) -> SecondNode {
         let library = binary().with_file_name("libfake_clock.so");
         assert!(library.exists(), "cargo build --workspace --lib");
         Self::start("node-2", platform, &platform.url(), pool, |command| {
             command
                 .env("LD_PRELOAD", library)
-                .env("FAKE_CLOCK", moved_s);
+                .env("FAKE_CLOCK", offset_file);
         })
     }
 
@@ -54,7 +54,7 @@ impl SecondNode {
         platform: &Platform,
         url: &str,
         pool: &str,
-        devices: impl FnOnce(&mut Command),
+        configure: impl FnOnce(&mut Command),
     ) -> SecondNode {
         let created = platform
             .cli(&[
@@ -63,7 +63,7 @@ impl SecondNode {
             .json();
         let folder = platform.folder().join(name);
         let mut command = platform.command(&["agent", "--node", name, "--pool", pool]);
-        devices(&mut command);
+        configure(&mut command);
         command
             .arg("--data")
             .arg(&folder)
@@ -106,7 +106,7 @@ impl SecondNode {
     }
 
     /// Its agent.
-    pub fn process(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.process.id()
     }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Tells the process of the test where its disk is mounted.
-const FOLDER: &str = "PLATFORM_SMALL_DISK";
+const MOUNT_POINT_ENV: &str = "PLATFORM_SMALL_DISK";
 const MOUNT: &str = r#"mount -t tmpfs -o "size=$1m,mode=755" tmpfs "$2" && shift 2 && exec "$@""#;
 
 /// Runs the calling test again, in a process of its own that has a disk of `size_mib` at this folder.
@@ -20,7 +20,7 @@ const MOUNT: &str = r#"mount -t tmpfs -o "size=$1m,mode=755" tmpfs "$2" && shift
 /// The test failed in the second process; the message has its output.
 #[track_caller]
 pub fn small_disk(size_mib: u32) -> Option<PathBuf> {
-    if let Some(folder) = std::env::var_os(FOLDER) {
+    if let Some(folder) = std::env::var_os(MOUNT_POINT_ENV) {
         return Some(folder.into());
     }
     let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("no folder: {error}"));
@@ -28,7 +28,7 @@ pub fn small_disk(size_mib: u32) -> Option<PathBuf> {
         skip("no mount namespaces");
         return None;
     }
-    rerun(with_disk(folder.path(), size_mib).env(FOLDER, folder.path()));
+    rerun(with_disk(folder.path(), size_mib).env(MOUNT_POINT_ENV, folder.path()));
     None
 }
 
@@ -41,11 +41,11 @@ pub fn small_disk(size_mib: u32) -> Option<PathBuf> {
 pub fn rerun(wrapper: &mut Command) {
     let program = std::env::current_exe().unwrap_or_else(|error| panic!("no program: {error}"));
     let test = test_name();
-    let ended = finish(wrapper.arg(program).args(["--exact", &test, "--nocapture"]));
+    let output = finish(wrapper.arg(program).args(["--exact", &test, "--nocapture"]));
     // With a name that no test has, nothing would run and the process would succeed.
-    let passed = ended.code == 0 && ended.stdout.contains(" 1 passed");
-    let skipped = ended.stderr.contains("\nskipped: ");
-    assert!(passed && !skipped, "{}\n{}", ended.stdout, ended.stderr);
+    let passed = output.code == 0 && output.stdout.contains(" 1 passed");
+    let skipped = output.stderr.contains("\nskipped: ");
+    assert!(passed && !skipped, "{}\n{}", output.stdout, output.stderr);
 }
 
 /// A folder of a [`small_disk`] in which nobody can write, not even root, until this is dropped.

@@ -17,15 +17,15 @@ use std::ffi::c_int;
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     // SAFETY: the arguments are handed on as they came.
-    let answer = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
-    if answer == 0 && clock == libc::CLOCK_REALTIME {
+    let status = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
+    if status == 0 && clock == libc::CLOCK_REALTIME {
         // SAFETY: the kernel has just written there.
-        unsafe { (*time).tv_sec += moved_s() };
+        unsafe { (*time).tv_sec += offset_s() };
     }
-    if answer == 0 { 0 } else { -1 }
+    if status == 0 { 0 } else { -1 }
 }
 
-fn moved_s() -> i64 {
+fn offset_s() -> i64 {
     let text = std::env::var_os("FAKE_CLOCK").and_then(|file| std::fs::read_to_string(file).ok());
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }

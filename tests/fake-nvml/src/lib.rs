@@ -23,7 +23,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Under this name the agent looks for it.
-const NAME: &str = "libnvidia-ml.so.1";
+const LIBRARY_NAME: &str = "libnvidia-ml.so.1";
 const SCRIPT: &str = "script.json";
 /// What [`calls`] writes the limits of control groups into, one JSON object a line.
 const LIMITS: &str = "memory-limits.jsonl";
@@ -51,13 +51,13 @@ impl Driver {
     /// As [`Driver::new`], and for a call that the library never had.
     pub fn without(calls: &[&str], script: &serde_json::Value) -> io::Result<Self> {
         let folder = tempfile::tempdir()?;
-        let mut library = fs::read(built()?)?;
+        let mut library = fs::read(find_built_library()?)?;
         for call in calls {
-            forget(&mut library, call)?;
+            hide_symbol(&mut library, call)?;
         }
-        fs::write(folder.path().join(NAME), library)?;
+        fs::write(folder.path().join(LIBRARY_NAME), library)?;
         let driver = Self { folder };
-        driver.say(script)?;
+        driver.set_script(script)?;
         Ok(driver)
     }
 
@@ -66,7 +66,7 @@ impl Driver {
     /// # Errors
     ///
     /// The disk is full.
-    pub fn say(&self, script: &serde_json::Value) -> io::Result<()> {
+    pub fn set_script(&self, script: &serde_json::Value) -> io::Result<()> {
         // In one step: the library may read at any moment.
         let new = self.folder.path().join("script.new");
         fs::write(&new, script.to_string())?;
@@ -80,7 +80,7 @@ impl Driver {
 
     /// The library.
     pub fn library(&self) -> PathBuf {
-        self.folder.path().join(NAME)
+        self.folder.path().join(LIBRARY_NAME)
     }
 
     /// The limits that were set for control groups, in order, as
@@ -94,7 +94,7 @@ impl Driver {
 
     /// What is reserved for control groups that are gone: whoever removes one with a soft limit leaves that to the groups
     /// above it.
-    pub fn kept_bytes(&self) -> u64 {
+    pub fn leaked_bytes(&self) -> u64 {
         let text = |limit: &serde_json::Value, name: &str| {
             limit[name].as_str().unwrap_or_default().to_owned()
         };
@@ -103,18 +103,18 @@ impl Driver {
             let group = (text(&limit, "device"), text(&limit, "control_group"));
             reserved.insert(group, limit["soft_bytes"].as_u64().unwrap_or(0));
         }
-        let gone = reserved.iter();
-        let gone = gone.filter(|((_, group), _)| !Path::new(group).exists());
-        gone.map(|(_, bytes)| bytes).sum()
+        let removed = reserved.iter();
+        let removed = removed.filter(|((_, group), _)| !Path::new(group).exists());
+        removed.map(|(_, bytes)| bytes).sum()
     }
 }
 
 /// Cargo puts the library beside the tests that need it.
-fn built() -> io::Result<PathBuf> {
+fn find_built_library() -> io::Result<PathBuf> {
     let program = std::env::current_exe()?;
     let folders = program.ancestors().skip(1).take(2);
-    let mut places = folders.map(|folder| folder.join("libfake_nvml.so"));
-    places.find(|place| place.exists()).ok_or_else(|| {
+    let mut candidates = folders.map(|folder| folder.join("libfake_nvml.so"));
+    candidates.find(|path| path.exists()).ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::NotFound,
             "libfake_nvml.so is not beside this program: cargo build --workspace --lib",
@@ -123,7 +123,7 @@ fn built() -> io::Result<PathBuf> {
 }
 
 /// Whoever looks the symbol up finds another name in its place, as with a driver that never had it.
-fn forget(library: &mut [u8], call: &str) -> io::Result<()> {
+fn hide_symbol(library: &mut [u8], call: &str) -> io::Result<()> {
     let name: Vec<u8> = [b"\0", call.as_bytes(), b"\0"].concat();
     let mut found = false;
     for at in 0..library.len().saturating_sub(name.len()) {

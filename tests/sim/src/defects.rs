@@ -70,20 +70,20 @@ impl Defect {
 
     /// What a leader takes out of the way before it proposes a plan, and puts back after it: a state that
     /// checks nothing cannot be had without another state than the real one, and this comes to the same.
-    pub fn in_the_way(self, state: &State) -> Vec<(Command, Command)> {
+    pub fn bypass_commands(self, state: &State) -> Vec<(Command, Command)> {
         match self {
             Self::QuotaUnchecked => {
                 let pool = PoolName::default_pool();
                 let tenants = state.tenants().values();
-                let lines = tenants.filter_map(|tenant| {
-                    let line = tenant.line((&pool).into())?;
+                let pairs = tenants.filter_map(|tenant| {
+                    let quota = tenant.quota((&pool).into())?;
                     let restored = QuotaChange {
                         tenant: tenant.name.clone(),
                         pool: pool.clone(),
                         model: None,
-                        gpu_milli: Some(line.quota_milli),
-                        limit_milli: line.limit_milli,
-                        lend_milli: line.lend_milli,
+                        gpu_milli: Some(quota.quota_milli),
+                        limit_milli: quota.limit_milli,
+                        lend_milli: quota.lend_milli,
                     };
                     let lifted = QuotaChange {
                         gpu_milli: None,
@@ -93,7 +93,7 @@ impl Defect {
                     };
                     Some((Command::SetQuota(lifted), Command::SetQuota(restored)))
                 });
-                lines.collect()
+                pairs.collect()
             }
             Self::BudgetUnchecked => {
                 let budgets = state.budgets().map(|account| &account.budget);

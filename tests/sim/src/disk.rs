@@ -4,26 +4,28 @@
 //! need not be synced may be forgotten by a crash; everything else that was synced never is.
 
 use coordinator_core::state::State;
-use coordinator_replica::{Effects, Restored, bootstrap_metadata, joining_metadata, read_snapshot};
+use coordinator_replica::{
+    Effects, RestoredState, bootstrap_metadata, joining_metadata, read_snapshot,
+};
 use fastrand::Rng;
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
 
 /// What one member keeps.
 #[derive(Debug, Clone)]
 pub struct Disk {
-    founding: SnapshotMetadata,
+    initial_metadata: SnapshotMetadata,
     /// Metadata and bytes, as `write_snapshot` made them; absent before the first.
     snapshot: Option<(SnapshotMetadata, Vec<u8>)>,
     entries: Vec<Entry>,
     hard_state: HardState,
     /// What a crash may fall back to.
     synced_hard_state: HardState,
-    under_way: Option<Write>,
+    in_flight: Option<PendingWrite>,
 }
 
 /// A write that the disk has not confirmed.
 #[derive(Debug, Clone)]
-struct Write {
+struct PendingWrite {
     hard_state: Option<HardState>,
     entries: Vec<Entry>,
     snapshot: Option<(SnapshotMetadata, Vec<u8>)>,
@@ -32,28 +34,28 @@ struct Write {
 impl Disk {
     /// The disk of a founding member.
     pub fn founding(voters: &[u64]) -> Self {
-        Self::begin_with(bootstrap_metadata(voters))
+        Self::with_metadata(bootstrap_metadata(voters))
     }
 
     /// The disk of a member that joins.
     pub fn joining() -> Self {
-        Self::begin_with(joining_metadata())
+        Self::with_metadata(joining_metadata())
     }
 
-    fn begin_with(founding: SnapshotMetadata) -> Self {
+    fn with_metadata(initial_metadata: SnapshotMetadata) -> Self {
         Self {
-            founding,
+            initial_metadata,
             snapshot: None,
             entries: Vec::new(),
             hard_state: HardState::default(),
             synced_hard_state: HardState::default(),
-            under_way: None,
+            in_flight: None,
         }
     }
 
     /// Begins a write that must be confirmed.
-    pub fn begin(&mut self, effects: &Effects) {
-        self.under_way = Some(Write {
+    pub fn begin_write(&mut self, effects: &Effects) {
+        self.in_flight = Some(PendingWrite {
             hard_state: effects.hard_state.clone(),
             entries: effects.entries.clone(),
             snapshot: effects
@@ -64,23 +66,23 @@ impl Disk {
     }
 
     /// The disk has confirmed what was under way.
-    pub fn confirm(&mut self) {
-        if let Some(write) = self.under_way.take() {
-            self.take(write);
+    pub fn complete_write(&mut self) {
+        if let Some(write) = self.in_flight.take() {
+            self.apply_write(write);
         }
     }
 
     /// Keeps a hard state that no sync is owed for.
-    pub fn note(&mut self, hard_state: &HardState) {
+    pub fn write_unsynced(&mut self, hard_state: &HardState) {
         self.hard_state = hard_state.clone();
     }
 
     /// What was under way reached the disk or did not, and what was never synced may be gone.
     pub fn crash(&mut self, random: &mut Rng) {
         if random.bool() {
-            self.confirm();
+            self.complete_write();
         } else {
-            self.under_way = None;
+            self.in_flight = None;
         }
         if random.bool() {
             self.hard_state = self.synced_hard_state.clone();
@@ -89,10 +91,10 @@ impl Disk {
 
     /// Forgets what was under way: a disk that lies about a sync.
     pub fn lose_write(&mut self) {
-        self.under_way = None;
+        self.in_flight = None;
     }
 
-    fn take(&mut self, write: Write) {
+    fn apply_write(&mut self, write: PendingWrite) {
         if let Some((metadata, bytes)) = write.snapshot {
             self.entries.clear();
             self.hard_state.commit = self.hard_state.commit.max(metadata.index);
@@ -124,7 +126,7 @@ impl Disk {
     fn metadata(&self) -> &SnapshotMetadata {
         self.snapshot
             .as_ref()
-            .map_or(&self.founding, |(metadata, _)| metadata)
+            .map_or(&self.initial_metadata, |(metadata, _)| metadata)
     }
 
     /// Saves a snapshot of this member's own, and drops the entries up to `keep_after`.
@@ -138,7 +140,7 @@ impl Disk {
     /// # Errors
     ///
     /// That the snapshot cannot be read: a defect of ours.
-    pub fn restore(&self) -> Result<Restored, String> {
+    pub fn restore(&self) -> Result<RestoredState, String> {
         let state = match &self.snapshot {
             None => State::default(),
             Some((_, bytes)) => {
@@ -149,7 +151,7 @@ impl Disk {
         };
         let snapshot = self.metadata().clone();
         let entries = self.entries.iter();
-        Ok(Restored {
+        Ok(RestoredState {
             hard_state: self.hard_state.clone(),
             entries: entries
                 .filter(|entry| entry.index > snapshot.index)

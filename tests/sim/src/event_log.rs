@@ -1,125 +1,127 @@
 //! What happens, in words: for whoever reads why a seed failed.
 
-use crate::network::Party;
+use crate::network::Endpoint;
 use crate::state::faults::Fault;
-use crate::state::nodes::{Down, Up};
-use crate::state::users::Answer;
-use crate::world::{Happening, World};
+use crate::state::nodes::{AgentMessage, CoordinatorMessage};
+use crate::state::users::Response;
+use crate::world::{SimEvent, World};
 use coordinator_core::commands;
 use coordinator_core::commands::Command;
 use platform_proto::agent as wire;
 
 impl World {
     /// One line, or nothing where it would only hide the rest.
-    pub fn words(&self, happening: &Happening) -> Option<String> {
-        let words = match happening {
-            Happening::Start(member) => format!("member {} starts", self.members[*member].id),
-            Happening::AgentStart(machine) => format!("the agent of node-{machine} starts"),
-            Happening::Exit { key, exit, .. } => {
+    pub fn describe_event(&self, event: &SimEvent) -> Option<String> {
+        let line = match event {
+            SimEvent::MemberStart(member) => format!("member {} starts", self.members[*member].id),
+            SimEvent::AgentStart(machine) => format!("the agent of node-{machine} starts"),
+            SimEvent::Exit { key, exit, .. } => {
                 // Also of a process that was stopped before.
                 format!("{key} comes to its end: {exit:?}")
             }
-            Happening::Up(session, message) => {
-                let party = self.sessions.get(session)?;
-                let (node, member) = (party.machine, self.members[party.member].id);
+            SimEvent::ToCoordinator(session, message) => {
+                let endpoint = self.sessions.get(session)?;
+                let (node, member) = (endpoint.machine, self.members[endpoint.member].id);
                 match message {
-                    Up::Heartbeat { .. } => return None,
-                    Up::Hello { held, .. } => {
-                        let held = reports(held);
+                    AgentMessage::Heartbeat { .. } => return None,
+                    AgentMessage::Hello { held, .. } => {
+                        let held = format_reports(held);
                         format!("node-{node} says hello to member {member}, holding {held}")
                     }
-                    Up::Report { sequence, members } => {
-                        let told = reports(members);
-                        format!("node-{node} reports to member {member} ({sequence}): {told}")
+                    AgentMessage::Report { sequence, members } => {
+                        let items = format_reports(members);
+                        format!("node-{node} reports to member {member} ({sequence}): {items}")
                     }
                 }
             }
-            Happening::Down(session, message) => {
+            SimEvent::ToAgent(session, message) => {
                 let node = self.sessions.get(session)?.machine;
                 match message {
-                    Down::LeaseRenewed { .. } => return None,
-                    Down::Welcome { session_epoch } => {
+                    CoordinatorMessage::LeaseRenewed { .. } => return None,
+                    CoordinatorMessage::Welcome { session_epoch } => {
                         format!("node-{node} is welcome, epoch {session_epoch}")
                     }
-                    Down::Acknowledged(sequence) => {
+                    CoordinatorMessage::Acknowledged(sequence) => {
                         format!("node-{node} hears that report {sequence} is recorded")
                     }
-                    Down::Desired(desired) => format!("node-{node} is told {}", wanted(desired)),
+                    CoordinatorMessage::Desired(desired) => {
+                        format!("node-{node} is told {}", format_desired(desired))
+                    }
                 }
             }
-            Happening::Call {
+            SimEvent::Call {
                 member,
                 call,
                 request,
             } => {
-                let asked = request
+                let summary = request
                     .command
                     .as_deref()
-                    .map_or("a read".to_owned(), command);
+                    .map_or("a read".to_owned(), format_command);
                 let member = self.members[*member].id;
                 format!(
-                    "member {member} is asked (call {call}.{}): {asked}",
+                    "member {member} is asked (call {call}.{}): {summary}",
                     request.attempt
                 )
             }
-            Happening::Answer {
+            SimEvent::Response {
                 call,
                 attempt,
-                answer,
+                response,
             } => {
-                let answer = match answer {
-                    Answer::NotDone { leader: None } => "not done, nobody leads".to_owned(),
-                    Answer::NotDone {
+                let response = match response {
+                    Response::NotApplied { leader: None } => "not done, nobody leads".to_owned(),
+                    Response::NotApplied {
                         leader: Some(leader),
                     } => format!("not done, member {leader} leads"),
-                    Answer::Unknown => "perhaps done".to_owned(),
-                    Answer::Done(events) => format!("done: {events:?}"),
+                    Response::Unknown => "perhaps done".to_owned(),
+                    Response::Applied(events) => format!("done: {events:?}"),
                 };
-                format!("call {call}.{attempt} is answered: {answer}")
+                format!("call {call}.{attempt} is answered: {response}")
             }
-            Happening::Mend(fault) => format!("over: {}", self.fault_words(*fault)),
-            Happening::Heal => "all faults are over".to_owned(),
-            Happening::Member(..)
-            | Happening::Machine(..)
-            | Happening::Impatience { .. }
-            | Happening::Users
-            | Happening::Watch
-            | Happening::Watched { .. }
-            | Happening::Told { .. }
-            | Happening::Break => return None,
+            SimEvent::RepairFault(fault) => format!("over: {}", self.describe_fault(*fault)),
+            SimEvent::Heal => "all faults are over".to_owned(),
+            SimEvent::Member(..)
+            | SimEvent::Machine(..)
+            | SimEvent::RequestTimeout { .. }
+            | SimEvent::Users
+            | SimEvent::Watch
+            | SimEvent::WatchRequest { .. }
+            | SimEvent::WatchUpdate { .. }
+            | SimEvent::InjectFault => return None,
         };
-        Some(words)
+        Some(line)
     }
 
     /// `wires cut: member 2, node-1`.
-    pub fn fault_words(&self, fault: Fault) -> String {
-        let parties = fault.parties().into_iter();
-        let parties = parties.map(|party| match party {
-            Party::Member(member) => format!("member {}", self.members[member].id),
-            Party::Machine(machine) => format!("node-{machine}"),
-            Party::Users => "users".to_owned(),
+    pub fn describe_fault(&self, fault: Fault) -> String {
+        let endpoints = fault.endpoints().into_iter();
+        let endpoints = endpoints.map(|endpoint| match endpoint {
+            Endpoint::Member(member) => format!("member {}", self.members[member].id),
+            Endpoint::Machine(machine) => format!("node-{machine}"),
+            Endpoint::Users => "users".to_owned(),
         });
-        format!("{}: {}", fault.kind(), list(parties.collect()))
+        format!("{}: {}", fault.kind(), list(endpoints.collect()))
     }
 }
 
-fn name(key: Option<&wire::MemberKey>) -> String {
+fn format_key(key: Option<&wire::MemberKey>) -> String {
     key.map_or_else(String::new, |key| {
         format!("run-{}-{}-{}", key.run, key.attempt, key.member)
     })
 }
 
-fn reports(reports: &[wire::MemberReport]) -> String {
-    let told = reports.iter().map(|report| {
-        let key = name(report.key.as_ref());
+fn format_reports(reports: &[wire::MemberReport]) -> String {
+    let items = reports.iter().map(|report| {
+        let key = format_key(report.key.as_ref());
         format!("{key} {:?}", report.state())
     });
-    list(told.collect())
+    list(items.collect())
 }
 
-fn wanted(desired: &wire::Desired) -> String {
-    let told = desired.upsert.iter().map(|assignment| {
-        let key = name(assignment.key.as_ref());
+fn format_desired(desired: &wire::Desired) -> String {
+    let items = desired.upsert.iter().map(|assignment| {
+        let key = format_key(assignment.key.as_ref());
         format!(
             "{:?} {key} (epoch {})",
             assignment.intent(),
@@ -127,12 +129,12 @@ fn wanted(desired: &wire::Desired) -> String {
         )
     });
     let retired = desired.retire.iter();
-    let retired = retired.map(|key| format!("forget {}", name(Some(key))));
-    let what = list(told.chain(retired).collect());
+    let retired = retired.map(|key| format!("forget {}", format_key(Some(key))));
+    let summary = list(items.chain(retired).collect());
     if desired.full {
-        format!("all that it should run: {what}")
+        format!("all that it should run: {summary}")
     } else {
-        what
+        summary
     }
 }
 
@@ -143,7 +145,7 @@ fn list(parts: Vec<String>) -> String {
     parts.join(", ")
 }
 
-fn command(command: &Command) -> String {
+fn format_command(command: &Command) -> String {
     match command {
         Command::Submit(commands::Submit { spec, tenant, .. }) => format!(
             "submit for {tenant}: {} nodes with {:?} GPUs or {:?} thousandths, {} retries",

@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Lines and budgets as users have set them.
 #[derive(Default)]
 pub struct Guardrails {
-    lines: BTreeMap<TenantName, QuotaChange>,
+    quotas: BTreeMap<TenantName, QuotaChange>,
     /// Budget by tenant whose amount was spent when the last command had been applied.
-    spent: BTreeMap<TenantName, String>,
+    exhausted_budgets: BTreeMap<TenantName, String>,
     /// What was asked for already: asked twice, done once.
-    done: BTreeSet<String>,
+    applied_keys: BTreeSet<String>,
 }
 
 impl Guardrails {
@@ -29,19 +29,19 @@ impl Guardrails {
         entry: &Entry,
         events: &[Event],
     ) -> Option<(&'static str, String)> {
-        let wrong = self.wrong_grant(state, events);
-        let is_refused = matches!(events, [Event::Rejected { .. }]);
-        let key = entry.idempotency_key.as_ref().filter(|_| !is_refused);
-        if key.is_some_and(|key| self.done.insert(key.clone())) {
+        let violation = self.check_placements(state, events);
+        let is_rejected = matches!(events, [Event::Rejected { .. }]);
+        let key = entry.idempotency_key.as_ref().filter(|_| !is_rejected);
+        if key.is_some_and(|key| self.applied_keys.insert(key.clone())) {
             match &entry.command {
                 Command::SetQuota(change) if change.gpu_milli.is_none() => {
-                    self.lines.remove(&change.tenant);
+                    self.quotas.remove(&change.tenant);
                 }
                 Command::SetQuota(change) => {
-                    self.lines.insert(change.tenant.clone(), change.clone());
+                    self.quotas.insert(change.tenant.clone(), change.clone());
                 }
                 Command::RemoveBudget(commands::RemoveBudget { name }) => {
-                    self.spent.retain(|_, budget| budget != name)
+                    self.exhausted_budgets.retain(|_, budget| budget != name)
                 }
                 _ => {}
             }
@@ -50,18 +50,18 @@ impl Guardrails {
             let BudgetScope::Tenant(tenant) = &account.budget.scope else {
                 continue;
             };
-            if account.stops() {
+            if account.blocks_runs() {
                 let name = account.budget.name.clone();
-                self.spent.insert(tenant.clone(), name);
+                self.exhausted_budgets.insert(tenant.clone(), name);
             } else {
-                self.spent.remove(tenant);
+                self.exhausted_budgets.remove(tenant);
             }
         }
-        wrong
+        violation
     }
 
-    fn wrong_grant(&self, state: &State, events: &[Event]) -> Option<(&'static str, String)> {
-        let mut seen = BTreeSet::new();
+    fn check_placements(&self, state: &State, events: &[Event]) -> Option<(&'static str, String)> {
+        let mut checked_tenants = BTreeSet::new();
         // The last of a tenant's first: only for that one is what is held now what was held then.
         for event in events.iter().rev() {
             let Event::RunPlaced { run } = event else {
@@ -69,27 +69,35 @@ impl Guardrails {
             };
             let run = state.runs().get(run)?;
             let (id, tenant) = (run.id, &run.tenant);
-            if !seen.insert(tenant) || run.held_milli() == 0 {
+            if !checked_tenants.insert(tenant) || run.held_milli() == 0 {
                 continue;
             }
-            if let Some(budget) = self.spent.get(tenant) {
-                let seen = format!("{id} of {tenant} starts, though {budget} is spent");
-                return Some(("I13", seen));
+            if let Some(budget) = self.exhausted_budgets.get(tenant) {
+                let checked_tenants = format!("{id} of {tenant} starts, though {budget} is spent");
+                return Some(("I13", checked_tenants));
             }
-            let Some(line) = self.lines.get(tenant) else {
+            let Some(quota_entry) = self.quotas.get(tenant) else {
                 continue;
             };
             let runs = state.active_runs().filter(|other| other.tenant == *tenant);
             let used_milli: u64 = runs.map(|other| other.held_milli()).sum();
             let attempt = run.last_attempt()?;
-            if line.limit_milli.is_some_and(|limit| used_milli > limit) {
-                let seen = format!("{tenant} holds {used_milli} with {id}, past {line:?}");
-                return Some(("I9", seen));
-            }
-            if line.gpu_milli.is_some_and(|quota| used_milli > quota) && attempt.borrowed_milli == 0
+            if quota_entry
+                .limit_milli
+                .is_some_and(|limit| used_milli > limit)
             {
-                let seen = format!("{id} of {tenant} borrows, and nobody has written it down");
-                return Some(("I9", seen));
+                let checked_tenants =
+                    format!("{tenant} holds {used_milli} with {id}, past {quota_entry:?}");
+                return Some(("I9", checked_tenants));
+            }
+            if quota_entry
+                .gpu_milli
+                .is_some_and(|quota| used_milli > quota)
+                && attempt.borrowed_milli == 0
+            {
+                let checked_tenants =
+                    format!("{id} of {tenant} borrows, and nobody has written it down");
+                return Some(("I9", checked_tenants));
             }
         }
         None

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 
 /// What has left the replicated state.
 #[derive(Debug, Default)]
-pub struct Books {
+pub struct Ledger {
     /// Sequence of the last record taken.
-    pub through: u64,
+    pub last_sequence: u64,
     /// Thousandths of devices times microseconds, by tenant.
     pub charged: BTreeMap<TenantName, u128>,
     audit_head: String,
     /// The first thing that was wrong with a record.
-    pub wrong: Option<(&'static str, String)>,
+    pub violation: Option<(&'static str, String)>,
 }
 
-impl Books {
+impl Ledger {
     /// Takes what it has not, and answers up to where it has everything.
     pub fn export<'a>(
         &mut self,
@@ -25,28 +25,31 @@ impl Books {
     ) -> u64 {
         for record in records {
             if planted == Some(Defect::RecordDropped) && record.sequence % 17 == 0 {
-                self.through = self.through.max(record.sequence);
+                self.last_sequence = self.last_sequence.max(record.sequence);
                 continue;
             }
-            let is_known = record.sequence <= self.through;
+            let is_known = record.sequence <= self.last_sequence;
             let is_doubled = planted == Some(Defect::LedgerRowDoubled)
                 && matches!(record.body, OutboxBody::Ledger(_));
             if is_known && !is_doubled {
                 continue;
             }
-            if !is_known && record.sequence != self.through + 1 {
-                self.blame(
+            if !is_known && record.sequence != self.last_sequence + 1 {
+                self.record_violation(
                     "I7",
-                    format!("record {} came after {}", record.sequence, self.through),
+                    format!(
+                        "record {} came after {}",
+                        record.sequence, self.last_sequence
+                    ),
                 );
             }
-            self.through = self.through.max(record.sequence);
-            self.book(&record.body, planted);
+            self.last_sequence = self.last_sequence.max(record.sequence);
+            self.store(&record.body, planted);
         }
-        self.through
+        self.last_sequence
     }
 
-    fn book(&mut self, body: &OutboxBody, planted: Option<Defect>) {
+    fn store(&mut self, body: &OutboxBody, planted: Option<Defect>) {
         match body {
             OutboxBody::Ledger(row) => {
                 let halved = planted == Some(Defect::LedgerRowHalved);
@@ -59,7 +62,7 @@ impl Books {
                     entry.actor = "leader".to_owned();
                 }
                 if entry.previous != self.audit_head || entry.hash != entry.expected_hash() {
-                    self.blame(
+                    self.record_violation(
                         "I10",
                         format!("audit entry {} does not follow", entry.sequence),
                     );
@@ -70,7 +73,7 @@ impl Books {
         }
     }
 
-    fn blame(&mut self, invariant: &'static str, seen: String) {
-        self.wrong.get_or_insert((invariant, seen));
+    fn record_violation(&mut self, invariant: &'static str, message: String) {
+        self.violation.get_or_insert((invariant, message));
     }
 }

@@ -40,12 +40,14 @@ pub fn simulate(seed: u64, planted: Option<Defect>, is_logged: bool) -> Outcome 
     let mut world = world::World::new(seed, planted, is_logged);
     let end = std::panic::catch_unwind(AssertUnwindSafe(|| world.run()));
     if let Err(panic) = end {
-        let words = panic
+        let payload = panic
             .downcast_ref::<String>()
             .map(String::as_str)
             .or_else(|| panic.downcast_ref::<&str>().copied());
-        let seen = words.unwrap_or("without a word").to_owned();
-        world.judge.blame(world.now_us, "panic", seen);
+        let message = payload.unwrap_or("without a word").to_owned();
+        world
+            .oracle
+            .record_violation(world.now_us, "panic", message);
     }
     world.outcome(seed)
 }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 /// Enough to see whether they are one kind.
-const VIOLATIONS_SHOWN: usize = 10;
+const MAX_VIOLATIONS_SHOWN: usize = 10;
 
 /// Simulates whole clusters, each decided by one seed.
 #[derive(Parser)]
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     let started = Instant::now();
     let end = arguments.first_seed.saturating_add(arguments.seeds);
     let outcomes = simulate_all(arguments.first_seed..end, arguments.planted, false);
-    let took = started.elapsed().as_secs_f64();
+    let elapsed_s = started.elapsed().as_secs_f64();
     let mut faults: BTreeMap<&str, u64> = BTreeMap::new();
     for (kind, count) in outcomes.iter().flat_map(|outcome| &outcome.faults) {
         *faults.entry(kind).or_default() += count;
@@ -57,9 +57,9 @@ fn main() -> ExitCode {
     let simulated: f64 = outcomes.iter().map(|o| o.simulated_us as f64 / 1e6).sum();
     let commands: u64 = outcomes.iter().map(|outcome| outcome.commands).sum();
     println!(
-        "{} seeds in {took:.1} s, {:.1} seeds/s, {commands} commands, {simulated:.0} s simulated",
+        "{} seeds in {elapsed_s:.1} s, {:.1} seeds/s, {commands} commands, {simulated:.0} s simulated",
         outcomes.len(),
-        outcomes.len() as f64 / took
+        outcomes.len() as f64 / elapsed_s
     );
     for (kind, count) in faults {
         println!("  {kind}: {count}");
@@ -68,7 +68,7 @@ fn main() -> ExitCode {
     let Some(first) = failed.first() else {
         return ExitCode::SUCCESS;
     };
-    for outcome in failed.iter().take(VIOLATIONS_SHOWN) {
+    for outcome in failed.iter().take(MAX_VIOLATIONS_SHOWN) {
         if let Some(violation) = &outcome.violation {
             println!("seed {}: {violation}", outcome.seed);
         }

@@ -2,23 +2,23 @@
 //! by the processes that live on the nodes, and by what users were told.
 //!
 //! What is cheap is judged after every command. What reads the whole state (its digest, and every
-//! invariant of [`State::violations`]) is judged at every [`LOOK_CLOSELY_EVERY`]th log index and at the
+//! invariant of [`State::violations`]) is judged at every [`FULL_CHECK_INTERVAL`]th log index and at the
 //! end: what is wrong there stays wrong.
 
 use crate::guardrails::Guardrails;
-use crate::ledger::Books;
+use crate::ledger::Ledger;
 use agent_core::{GrantedDevice, Key};
 use coordinator_core::commands::{Command, Entry as Agreed};
 use coordinator_core::state::{Event, State};
 use coordinator_replica::{AppliedEntry, decode_entry};
 use coordinator_scheduler::explain::explain;
-use platform_spec::{MemberPhase, RunId, TenantName};
+use platform_spec::{RankPhase, RunId, TenantName};
 use raft::eraftpb::{Entry, EntryType};
 use std::collections::BTreeMap;
 use std::fmt;
 
 /// Members apply a few commands at once, so that most of them stop at one of these now and then.
-const LOOK_CLOSELY_EVERY: u64 = 16;
+const FULL_CHECK_INTERVAL: u64 = 16;
 
 /// An invariant that did not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Violation {
     /// `I1` …
     pub invariant: &'static str,
     /// What was seen.
-    pub seen: String,
+    pub message: String,
 }
 
 impl fmt::Display for Violation {
@@ -37,14 +37,14 @@ impl fmt::Display for Violation {
         write!(
             formatter,
             "{} at {seconds:.3} s: {}",
-            self.invariant, self.seen
+            self.invariant, self.message
         )
     }
 }
 
 /// Judges one simulation.
 #[derive(Default)]
-pub struct Judge {
+pub struct Oracle {
     /// The first violation.
     pub violation: Option<Violation>,
     /// The state after every entry that any member has applied.
@@ -52,7 +52,7 @@ pub struct Judge {
     /// What came of each command.
     pub history: BTreeMap<u64, Vec<Event>>,
     /// Up to where the log has been applied to it.
-    followed: u64,
+    applied_index: u64,
     /// Its digest at some log indexes.
     digests: BTreeMap<u64, [u8; 32]>,
     guardrails: Guardrails,
@@ -64,66 +64,80 @@ pub struct Judge {
     /// Live processes, each with its node and what it was given there.
     live: BTreeMap<Key, (usize, Vec<GrantedDevice>)>,
     /// What was done for users, by call.
-    given: BTreeMap<String, RunId>,
+    run_by_call: BTreeMap<String, RunId>,
     /// What users were told, by the key that they asked with.
     acknowledged: BTreeMap<String, RunId>,
     keys: BTreeMap<RunId, String>,
 }
 
-impl Judge {
+impl Oracle {
     /// Begins where founding members begin.
     pub fn new(first_index: u64) -> Self {
         Self {
-            followed: first_index,
+            applied_index: first_index,
             ..Self::default()
         }
     }
 
     /// Keeps the first violation.
-    pub fn blame(&mut self, at_us: u64, invariant: &'static str, seen: impl Into<String>) {
+    pub fn record_violation(
+        &mut self,
+        at_us: u64,
+        invariant: &'static str,
+        message: impl Into<String>,
+    ) {
         self.violation.get_or_insert_with(|| Violation {
             at_us,
             invariant,
-            seen: seen.into(),
+            message: message.into(),
         });
     }
 
     /// A member has applied the log up to `index`: whatever of it is new is applied to the reference.
-    pub fn follow<'a>(&mut self, at_us: u64, index: u64, entry: impl Fn(u64) -> Option<&'a Entry>) {
-        while self.followed < index {
-            let next = self.followed + 1;
-            let Some(agreed) = entry(next) else {
-                return self.blame(at_us, "I5", format!("entry {next} is applied and not kept"));
+    pub fn advance_to<'a>(
+        &mut self,
+        at_us: u64,
+        index: u64,
+        entry: impl Fn(u64) -> Option<&'a Entry>,
+    ) {
+        while self.applied_index < index {
+            let next = self.applied_index + 1;
+            let Some(committed) = entry(next) else {
+                return self.record_violation(
+                    at_us,
+                    "I5",
+                    format!("entry {next} is applied and not kept"),
+                );
             };
-            self.followed = next;
-            if agreed.get_entry_type() != EntryType::EntryNormal || agreed.data.is_empty() {
+            self.applied_index = next;
+            if committed.get_entry_type() != EntryType::EntryNormal || committed.data.is_empty() {
                 continue;
             }
-            let agreed = match decode_entry(&agreed.data) {
-                Ok(agreed) => agreed,
-                Err(error) => return self.blame(at_us, "I11", error.to_string()),
+            let committed = match decode_entry(&committed.data) {
+                Ok(committed) => committed,
+                Err(error) => return self.record_violation(at_us, "I11", error.to_string()),
             };
-            let events = self.reference.apply(next, &agreed);
-            if let Some((invariant, seen)) =
-                self.guardrails.check(&self.reference, &agreed, &events)
+            let events = self.reference.apply(next, &committed);
+            if let Some((invariant, message)) =
+                self.guardrails.check(&self.reference, &committed, &events)
             {
-                self.blame(at_us, invariant, seen);
+                self.record_violation(at_us, invariant, message);
             }
-            self.check_asked_once(at_us, &agreed, &events);
+            self.check_idempotency(at_us, &committed, &events);
             self.history.insert(next, events);
-            self.check_freed(at_us, &agreed.command);
-            self.count();
-            if next.is_multiple_of(LOOK_CLOSELY_EVERY) {
-                self.look_closely(at_us);
+            self.check_freed(at_us, &committed.command);
+            self.accrue_usage();
+            if next.is_multiple_of(FULL_CHECK_INTERVAL) {
+                self.check_full_state(at_us);
             }
         }
     }
 
-    fn look_closely(&mut self, at_us: u64) {
+    fn check_full_state(&mut self, at_us: u64) {
         let digest = self.reference.digest();
         self.digests.insert(self.reference.index(), digest);
         for violation in self.reference.violations() {
-            self.blame(at_us, violation.invariant, violation.seen);
+            self.record_violation(at_us, violation.invariant, violation.detail);
         }
     }
 
@@ -136,26 +150,26 @@ impl Judge {
             events.is_some_and(|events| *events != applied.events)
         });
         if let Some(applied) = differs {
-            let seen = format!(
+            let message = format!(
                 "member {member} makes {:?} of log index {}, another {:?}",
                 applied.events, applied.index, self.history[&applied.index]
             );
-            self.blame(at_us, "I11", seen);
+            self.record_violation(at_us, "I11", message);
         }
-        let agreed = self.digests.get(&index);
-        if agreed.is_some_and(|digest| *digest != state.digest()) {
-            let seen = format!("member {member} has another state at log index {index}");
-            self.blame(at_us, "I11", seen);
+        let committed = self.digests.get(&index);
+        if committed.is_some_and(|digest| *digest != state.digest()) {
+            let message = format!("member {member} has another state at log index {index}");
+            self.record_violation(at_us, "I11", message);
         }
     }
 
     /// Adds what was held since the command before, then reads what is held now.
-    fn count(&mut self) {
+    fn accrue_usage(&mut self) {
         let now_us = self.reference.time_us();
-        let passed_us = now_us - self.counted_us;
+        let elapsed_us = now_us - self.counted_us;
         for (tenant, milli) in &self.holding_milli {
             *self.held.entry(tenant.clone()).or_default() +=
-                u128::from(*milli) * u128::from(passed_us);
+                u128::from(*milli) * u128::from(elapsed_us);
         }
         self.counted_us = now_us;
         self.holding_milli.clear();
@@ -165,17 +179,17 @@ impl Judge {
     }
 
     /// I5: what is asked for twice is done once. Keys begin with the number of their call.
-    fn check_asked_once(&mut self, at_us: u64, agreed: &Agreed, events: &[Event]) {
-        let key = agreed.idempotency_key.as_deref().unwrap_or_default();
+    fn check_idempotency(&mut self, at_us: u64, committed: &Agreed, events: &[Event]) {
+        let key = committed.idempotency_key.as_deref().unwrap_or_default();
         let call: Vec<&str> = key.split('-').take(2).collect();
         for event in events {
             if let Event::RunQueued { run, .. } = event
-                && let Command::Submit(_) = agreed.command
+                && let Command::Submit(_) = committed.command
             {
-                let before = self.given.insert(call.join("-"), *run);
+                let before = self.run_by_call.insert(call.join("-"), *run);
                 if let Some(before) = before.filter(|before| before != run) {
-                    let seen = format!("{key} gives {run}, and has given {before} before");
-                    self.blame(at_us, "I5", seen);
+                    let message = format!("{key} gives {run}, and has given {before} before");
+                    self.record_violation(at_us, "I5", message);
                 }
             }
         }
@@ -190,8 +204,8 @@ impl Judge {
             Command::Report(_) => "I4",
             _ => "I2",
         };
-        let seen = format!("{} has freed what {key} runs on", command.action());
-        self.blame(at_us, invariant, seen);
+        let message = format!("{} has freed what {key} runs on", command.action());
+        self.record_violation(at_us, invariant, message);
     }
 
     fn is_free(&self, key: Key) -> bool {
@@ -199,18 +213,24 @@ impl Judge {
             .runs()
             .get(&RunId(key.run))
             .and_then(|run| run.attempt(key.attempt)?.members.get(key.member as usize))
-            .is_some_and(|member| member.phase == MemberPhase::Ended)
+            .is_some_and(|member| member.phase == RankPhase::Ended)
     }
 
     /// A process begins on some node, with these devices (I1, I2, I3).
-    pub fn begins(&mut self, at_us: u64, key: Key, node: usize, devices: Vec<GrantedDevice>) {
+    pub fn process_started(
+        &mut self,
+        at_us: u64,
+        key: Key,
+        node: usize,
+        devices: Vec<GrantedDevice>,
+    ) {
         let mut others = self.live.keys().filter(|other| other.run == key.run);
         if let Some(other) = others.find(|other| **other == key || other.attempt != key.attempt) {
-            let seen = format!("{key} begins while {other} lives");
-            self.blame(at_us, "I3", seen);
+            let message = format!("{key} begins while {other} lives");
+            self.record_violation(at_us, "I3", message);
         }
         if self.is_free(key) {
-            self.blame(at_us, "I2", format!("{key} begins where all is free"));
+            self.record_violation(at_us, "I2", format!("{key} begins where all is free"));
         }
         self.live.insert(key, (node, devices.clone()));
         for device in devices {
@@ -221,41 +241,41 @@ impl Judge {
                 .map(|other| other.share_milli)
                 .sum();
             if shares_milli > 1000 {
-                let seen = format!(
+                let message = format!(
                     "{shares_milli} thousandths of GPU {} of node {node} are in use since {key} begins",
                     device.index
                 );
-                self.blame(at_us, "I1", seen);
+                self.record_violation(at_us, "I1", message);
             }
         }
     }
 
     /// A process is gone.
-    pub fn ends(&mut self, key: Key) {
+    pub fn process_exited(&mut self, key: Key) {
         self.live.remove(&key);
     }
 
     /// A user was told that this key has given this run (I5).
-    pub fn told(&mut self, at_us: u64, submit: &str, run: RunId) {
+    pub fn record_acknowledgement(&mut self, at_us: u64, submit: &str, run: RunId) {
         let before = self.acknowledged.insert(submit.to_owned(), run);
         if let Some(before) = before.filter(|before| *before != run) {
-            let seen = format!("{submit} has given {before} and {run}");
-            self.blame(at_us, "I5", seen);
+            let message = format!("{submit} has given {before} and {run}");
+            self.record_violation(at_us, "I5", message);
         }
         let before = self.keys.insert(run, submit.to_owned());
         if let Some(before) = before.filter(|before| before != submit) {
-            let seen = format!("{run} was given to {before} and {submit}");
-            self.blame(at_us, "I5", seen);
+            let message = format!("{run} was given to {before} and {submit}");
+            self.record_violation(at_us, "I5", message);
         }
     }
 
     /// Runs that users were told of so far.
-    pub fn told_of(&self) -> impl Iterator<Item = RunId> + '_ {
+    pub fn acknowledged_runs(&self) -> impl Iterator<Item = RunId> + '_ {
         self.acknowledged.values().copied()
     }
 
     /// Why a run has not ended, for whoever looks into it.
-    pub fn why_alive(&self, run: RunId) -> String {
+    pub fn explain_unfinished(&self, run: RunId) -> String {
         let Some(alive) = self.reference.runs().get(&run) else {
             return format!("{run} is not known");
         };
@@ -269,27 +289,27 @@ impl Judge {
 
     /// After faults have healed and everything has ended: nothing was lost, doubled or miscounted, and
     /// every member has the same.
-    pub fn close(
+    pub fn check_final_state(
         &mut self,
         at_us: u64,
-        books: &Books,
+        ledger: &Ledger,
         members: impl Iterator<Item = impl std::ops::Deref<Target = State>>,
     ) {
-        self.look_closely(at_us);
+        self.check_full_state(at_us);
         for (member, state) in (1..).zip(members) {
             self.compare(at_us, member, &state, &[]);
         }
         let lost = self
-            .told_of()
+            .acknowledged_runs()
             .find(|run| !self.reference.runs().contains_key(run));
         if let Some(run) = lost {
-            let seen = format!("{run} was acknowledged and is not there");
-            self.blame(at_us, "I5", seen);
+            let message = format!("{run} was acknowledged and is not there");
+            self.record_violation(at_us, "I5", message);
         }
-        if let Some((invariant, seen)) = &books.wrong {
-            self.blame(at_us, invariant, seen.clone());
+        if let Some((invariant, message)) = &ledger.violation {
+            self.record_violation(at_us, invariant, message.clone());
         }
-        let mut charged = books.charged.clone();
+        let mut charged = ledger.charged.clone();
         charged.retain(|_, amount| *amount > 0);
         let mut held = self.held.clone();
         // What a run held after its end, until that was known, is charged to nobody.
@@ -300,15 +320,15 @@ impl Judge {
                         .devices
                         .iter()
                         .map(|grant| u128::from(grant.share_milli));
-                    let unowed = shares.sum::<u128>() * u128::from(known_us - released_us);
+                    let unbilled = shares.sum::<u128>() * u128::from(known_us - released_us);
                     let amount = held.entry(run.tenant.clone()).or_default();
-                    *amount = amount.saturating_sub(unowed);
+                    *amount = amount.saturating_sub(unbilled);
                 }
             }
         }
         held.retain(|_, amount| *amount > 0);
         if charged != held {
-            self.blame(at_us, "I7", format!("charged {charged:?}, held {held:?}"));
+            self.record_violation(at_us, "I7", format!("charged {charged:?}, held {held:?}"));
         }
     }
 }

@@ -4,16 +4,16 @@
 //! same seed gives the same trace, which `Outcome::trace` proves.
 
 use crate::disk::Disk;
-use crate::ledger::Books;
-use crate::network::{Network, Party};
-use crate::oracle::Judge;
+use crate::ledger::Ledger;
+use crate::network::{Endpoint, Network};
+use crate::oracle::Oracle;
 use crate::state::coordinators::{Member, MemberEvent};
 use crate::state::faults::Fault;
 use crate::state::files::Files;
-use crate::state::nodes::{Down, Machine, MachineEvent, Session, Up};
-use crate::state::users::{Answer, Call, Request};
-use crate::state::watchers::{Told, Watcher};
-use crate::timing::{DEADLINE_US, FAULTY_US};
+use crate::state::nodes::{AgentMessage, CoordinatorMessage, Machine, MachineEvent, Session};
+use crate::state::users::{Call, Request, Response};
+use crate::state::watchers::{WatchUpdate, Watcher};
+use crate::timing::{DEADLINE_US, FAULT_PHASE_US};
 use crate::{Defect, Violation};
 use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,15 +24,15 @@ pub const MEMBERS: usize = 3;
 /// GPU nodes.
 pub const MACHINES: usize = 4;
 /// Lines of the log kept for whoever reads why a seed failed.
-const LINES_KEPT: usize = 400;
+const MAX_LOG_LINES: usize = 400;
 
 /// What can happen.
 #[derive(Debug)]
-pub enum Happening {
+pub enum SimEvent {
     /// To a coordinator, in the life in which it was meant.
     Member(usize, u64, MemberEvent),
     /// A coordinator starts.
-    Start(usize),
+    MemberStart(usize),
     /// To an agent, in the life in which it was meant.
     Machine(usize, u64, MachineEvent),
     /// An agent starts.
@@ -45,9 +45,9 @@ pub enum Happening {
         exit: agent_core::Exit,
     },
     /// From an agent to its coordinator.
-    Up(u64, Up),
+    ToCoordinator(u64, AgentMessage),
     /// The other way.
-    Down(u64, Down),
+    ToAgent(u64, CoordinatorMessage),
     /// A user asks for something new.
     Users,
     /// A question reaches a coordinator.
@@ -57,27 +57,27 @@ pub enum Happening {
         request: Request,
     },
     /// Its answer reaches the user.
-    Answer {
+    Response {
         call: usize,
         attempt: u32,
-        answer: Answer,
+        response: Response,
     },
     /// The user has waited long enough.
-    Impatience { call: usize, attempt: u32 },
+    RequestTimeout { call: usize, attempt: u32 },
     /// The watcher turns to a coordinator.
     Watch,
     /// A coordinator is asked for everything after a log index.
-    Watched {
+    WatchRequest {
         member: usize,
         session: u64,
         seen: u64,
     },
     /// The watcher is told of something.
-    Told { session: u64, told: Told },
+    WatchUpdate { session: u64, update: WatchUpdate },
     /// Something breaks.
-    Break,
+    InjectFault,
     /// Something is whole again.
-    Mend(Fault),
+    RepairFault(Fault),
     /// Faults are over.
     Heal,
 }
@@ -108,8 +108,8 @@ pub struct World {
     pub now_us: u64,
     /// Instants are only ever compared with each other, so any will do as the first.
     origin: Instant,
-    agenda: BTreeMap<(u64, u64), Happening>,
-    happened: u64,
+    queue: BTreeMap<(u64, u64), SimEvent>,
+    event_count: u64,
     pub random: Rng,
     pub planted: Option<Defect>,
     pub network: Network,
@@ -117,19 +117,19 @@ pub struct World {
     /// The highest number that a coordinator was given.
     pub last_member: u64,
     /// Who should belong to the group.
-    pub wanted: BTreeSet<u64>,
+    pub desired_members: BTreeSet<u64>,
     pub machines: Vec<Machine>,
     pub sessions: BTreeMap<u64, Session>,
     /// Number of the last.
     pub sessions_opened: u64,
     pub calls: Vec<Call>,
     pub watcher: Watcher,
-    pub books: Books,
+    pub ledger: Ledger,
     pub files: Files,
-    pub judge: Judge,
+    pub oracle: Oracle,
     pub faults: BTreeMap<&'static str, u64>,
     /// Processes that stand still, and until when.
-    pub stopped: BTreeMap<Party, u64>,
+    pub paused: BTreeMap<Endpoint, u64>,
     pub has_healed: bool,
     pub logger: slog::Logger,
     trace: blake3::Hasher,
@@ -143,13 +143,13 @@ impl World {
         network.heal();
         network.loss_percent = random.u8(0..8);
         network.duplication_percent = random.u8(0..8);
-        network.longest_delay_us = random.u64(1_000..30_000);
+        network.max_delay_us = random.u64(1_000..30_000);
         let voters: Vec<u64> = (1..=MEMBERS as u64).collect();
         let mut world = Self {
             now_us: 0,
             origin: Instant::now(),
-            agenda: BTreeMap::new(),
-            happened: 0,
+            queue: BTreeMap::new(),
+            event_count: 0,
             random,
             planted,
             network,
@@ -158,71 +158,72 @@ impl World {
                 .map(|id| Member::new(*id, Disk::founding(&voters)))
                 .collect(),
             last_member: MEMBERS as u64,
-            wanted: voters.into_iter().collect(),
+            desired_members: voters.into_iter().collect(),
             machines: (0..MACHINES).map(Machine::new).collect(),
             sessions: BTreeMap::new(),
             sessions_opened: 0,
             calls: Vec::new(),
             watcher: Watcher::default(),
-            books: Books::default(),
+            ledger: Ledger::default(),
             files: Files::new(seed),
-            judge: Judge::new(1),
+            oracle: Oracle::new(1),
             faults: BTreeMap::new(),
-            stopped: BTreeMap::new(),
+            paused: BTreeMap::new(),
             has_healed: false,
             logger: slog::Logger::root(slog::Discard, slog::o!()),
             trace: blake3::Hasher::new(),
             log: is_logged.then(VecDeque::new),
         };
         for member in 0..MEMBERS {
-            world.after(0, Happening::Start(member));
+            world.schedule(0, SimEvent::MemberStart(member));
         }
         for machine in 0..MACHINES {
-            world.after(0, Happening::AgentStart(machine));
+            world.schedule(0, SimEvent::AgentStart(machine));
         }
-        world.after(1_500_000, Happening::Users);
-        world.after(1_500_000, Happening::Watch);
-        world.after(3_000_000, Happening::Break);
-        world.after(FAULTY_US, Happening::Heal);
+        world.schedule(1_500_000, SimEvent::Users);
+        world.schedule(1_500_000, SimEvent::Watch);
+        world.schedule(3_000_000, SimEvent::InjectFault);
+        world.schedule(FAULT_PHASE_US, SimEvent::Heal);
         world
     }
 
     /// Lets everything happen, until all is well or something is not.
     pub fn run(&mut self) {
-        while self.judge.violation.is_none() {
-            let Some(((at_us, _), happening)) = self.agenda.pop_first() else {
+        while self.oracle.violation.is_none() {
+            let Some(((at_us, _), event)) = self.queue.pop_first() else {
                 break;
             };
             self.now_us = at_us;
-            self.happened += 1;
-            if let Some(until_us) = self.stopped_until_us(&happening) {
-                self.after(until_us - at_us, happening);
+            self.event_count += 1;
+            if let Some(until_us) = self.paused_until_us(&event) {
+                self.schedule(until_us - at_us, event);
                 continue;
             }
-            self.note(&happening);
-            self.happen(happening);
+            self.trace_event(&event);
+            self.dispatch(event);
             self.step_files();
-            if self.has_healed && self.happened.is_multiple_of(64) && self.is_done() {
+            if self.has_healed && self.event_count.is_multiple_of(64) && self.is_done() {
                 let members = self
                     .members
                     .iter()
                     .filter_map(|member| member.running.as_ref());
                 let states = members.map(|running| running.replica.state());
-                self.judge.close(self.now_us, &self.books, states);
+                self.oracle
+                    .check_final_state(self.now_us, &self.ledger, states);
                 break;
             }
             if self.now_us > DEADLINE_US {
                 if !self.are_files_replicated() {
-                    self.judge
-                        .blame(self.now_us, "I14", "files stay under-replicated");
+                    self.oracle
+                        .record_violation(self.now_us, "I14", "files stay under-replicated");
                     break;
                 }
-                let unended = self.judge.reference.live().iter().next();
-                let seen = match unended {
-                    Some(run) => self.judge.why_alive(*run),
-                    None => self.who_waits(),
+                let unfinished = self.oracle.reference.live().iter().next();
+                let message = match unfinished {
+                    Some(run) => self.oracle.explain_unfinished(*run),
+                    None => self.describe_pending_work(),
                 };
-                self.judge.blame(self.now_us, "I6", seen);
+                self.oracle.record_violation(self.now_us, "I6", message);
             }
         }
     }
@@ -231,10 +232,10 @@ impl World {
     pub fn outcome(self, seed: u64) -> Outcome {
         Outcome {
             seed,
-            violation: self.judge.violation,
+            violation: self.oracle.violation,
             faults: self.faults,
-            events: self.happened,
-            commands: self.judge.reference.index(),
+            events: self.event_count,
+            commands: self.oracle.reference.index(),
             simulated_us: self.now_us,
             trace: self.trace.finalize().to_hex().to_string(),
             log: self.log.unwrap_or_default(),
@@ -243,11 +244,11 @@ impl World {
 
     /// Everything asked for has ended, is booked, and every member knows it.
     fn is_done(&self) -> bool {
-        let reference = &self.judge.reference;
-        self.calls.iter().all(|call| call.is_over)
+        let reference = &self.oracle.reference;
+        self.calls.iter().all(|call| call.is_complete)
             && reference.live().is_empty()
             && reference.outbox().is_empty()
-            && self.is_group_whole()
+            && self.is_membership_converged()
             && self.are_files_replicated()
             && self.members.iter().all(|member| {
                 member
@@ -258,9 +259,9 @@ impl World {
     }
 
     /// What is not done although every run has ended.
-    fn who_waits(&self) -> String {
-        let index = self.judge.reference.index();
-        let calls = self.calls.iter().filter(|call| !call.is_over).count();
+    fn describe_pending_work(&self) -> String {
+        let index = self.oracle.reference.index();
+        let calls = self.calls.iter().filter(|call| !call.is_complete).count();
         let members = self.members.iter().map(|member| {
             member.running.as_ref().map(|running| {
                 let status = running.replica.status();
@@ -270,86 +271,92 @@ impl World {
         });
         format!(
             "{calls} calls are open, {} records wait for the books, members are {:?} and how far behind",
-            self.judge.reference.outbox().len(),
+            self.oracle.reference.outbox().len(),
             members.collect::<Vec<_>>()
         )
     }
 
     /// When what happens to a process that stands still will reach it.
-    fn stopped_until_us(&self, happening: &Happening) -> Option<u64> {
-        if self.stopped.is_empty() {
+    fn paused_until_us(&self, event: &SimEvent) -> Option<u64> {
+        if self.paused.is_empty() {
             return None;
         }
         let session = |id| self.sessions.get(id);
-        let party = match happening {
-            Happening::Member(member, ..)
-            | Happening::Call { member, .. }
-            | Happening::Watched { member, .. } => Party::Member(*member),
-            Happening::Machine(machine, ..) => Party::Machine(*machine),
-            Happening::Up(id, _) => Party::Member(session(id)?.member),
-            Happening::Down(id, _) => Party::Machine(session(id)?.machine),
+        let endpoint = match event {
+            SimEvent::Member(member, ..)
+            | SimEvent::Call { member, .. }
+            | SimEvent::WatchRequest { member, .. } => Endpoint::Member(*member),
+            SimEvent::Machine(machine, ..) => Endpoint::Machine(*machine),
+            SimEvent::ToCoordinator(id, _) => Endpoint::Member(session(id)?.member),
+            SimEvent::ToAgent(id, _) => Endpoint::Machine(session(id)?.machine),
             _ => return None,
         };
-        let until_us = self.stopped.get(&party).copied()?;
+        let until_us = self.paused.get(&endpoint).copied()?;
         (until_us > self.now_us).then_some(until_us)
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Start(member) => self.start_member(member),
-            Happening::Member(member, life, event) => {
-                if self.members[member].life == life && self.members[member].running.is_some() {
-                    self.member_event(member, event);
+    fn dispatch(&mut self, sim_event: SimEvent) {
+        match sim_event {
+            SimEvent::MemberStart(member) => self.start_member(member),
+            SimEvent::Member(member, incarnation, event) => {
+                if self.members[member].incarnation == incarnation
+                    && self.members[member].running.is_some()
+                {
+                    self.handle_member_event(member, event);
                 }
             }
-            Happening::AgentStart(machine) => self.start_agent(machine),
-            Happening::Machine(machine, life, event) => {
-                if self.machines[machine].life == life && self.machines[machine].core.is_some() {
-                    self.machine_event(machine, event);
+            SimEvent::AgentStart(machine) => self.start_agent(machine),
+            SimEvent::Machine(machine, incarnation, event) => {
+                if self.machines[machine].incarnation == incarnation
+                    && self.machines[machine].core.is_some()
+                {
+                    self.handle_machine_event(machine, event);
                 }
             }
-            Happening::Exit {
+            SimEvent::Exit {
                 machine,
                 boot,
                 key,
                 exit,
-            } => self.process_ends(machine, boot, key, exit),
-            Happening::Up(session, message) => self.hear_agent(session, message),
-            Happening::Down(session, message) => self.hear_coordinator(session, message),
-            Happening::Users => self.users_ask(),
-            Happening::Call {
+            } => self.handle_process_exit(machine, boot, key, exit),
+            SimEvent::ToCoordinator(session, message) => {
+                self.deliver_to_coordinator(session, message)
+            }
+            SimEvent::ToAgent(session, message) => self.deliver_to_agent(session, message),
+            SimEvent::Users => self.step_users(),
+            SimEvent::Call {
                 member,
                 call,
                 request,
-            } => self.member_is_asked(member, call, request),
-            Happening::Answer {
+            } => self.handle_user_request(member, call, request),
+            SimEvent::Response {
                 call,
                 attempt,
-                answer,
-            } => self.user_is_answered(call, attempt, answer),
-            Happening::Impatience { call, attempt } => self.user_is_impatient(call, attempt),
-            Happening::Watch => self.watch(),
-            Happening::Watched {
+                response,
+            } => self.handle_user_response(call, attempt, response),
+            SimEvent::RequestTimeout { call, attempt } => self.handle_user_timeout(call, attempt),
+            SimEvent::Watch => self.watch(),
+            SimEvent::WatchRequest {
                 member,
                 session,
                 seen,
-            } => self.member_is_watched(member, session, seen),
-            Happening::Told { session, told } => self.watcher_is_told(session, told),
-            Happening::Break => self.break_something(),
-            Happening::Mend(fault) => self.mend(fault),
-            Happening::Heal => self.heal(),
+            } => self.handle_watch_request(member, session, seen),
+            SimEvent::WatchUpdate { session, update } => self.handle_watch_update(session, update),
+            SimEvent::InjectFault => self.inject_random_fault(),
+            SimEvent::RepairFault(fault) => self.repair_fault(fault),
+            SimEvent::Heal => self.heal(),
         }
     }
 
     /// Puts something on the agenda, so many microseconds from now.
-    pub fn after(&mut self, delay_us: u64, happening: Happening) {
+    pub fn schedule(&mut self, delay_us: u64, event: SimEvent) {
         // Behind everything that is there already for the same moment.
-        let sequence = self.happened << 20 | self.agenda.len() as u64 & 0xf_ffff;
+        let sequence = self.event_count << 20 | self.queue.len() as u64 & 0xf_ffff;
         let mut key = (self.now_us + delay_us, sequence);
-        while self.agenda.contains_key(&key) {
+        while self.queue.contains_key(&key) {
             key.1 += 1;
         }
-        self.agenda.insert(key, happening);
+        self.queue.insert(key, event);
     }
 
     /// Where the coordinator of this number is, unless it was replaced.
@@ -363,30 +370,30 @@ impl World {
     }
 
     /// The time between two parties, or `None` where nothing gets through.
-    pub fn way_us(&mut self, from: Party, to: Party) -> Option<u64> {
+    pub fn link_delay_us(&mut self, from: Endpoint, to: Endpoint) -> Option<u64> {
         let delay_us = self.network.delay_us(&mut self.random);
         self.network.is_open(from, to).then_some(delay_us)
     }
 
-    fn note(&mut self, happening: &Happening) {
+    fn trace_event(&mut self, event: &SimEvent) {
         self.trace.update(&self.now_us.to_le_bytes());
         self.trace
-            .update(&self.judge.reference.index().to_le_bytes());
+            .update(&self.oracle.reference.index().to_le_bytes());
         if self.log.is_some()
-            && let Some(words) = self.words(happening)
+            && let Some(message) = self.describe_event(event)
         {
-            self.say(|| words);
+            self.log_line(|| message);
         }
     }
 
     /// A line for whoever reads why a seed failed.
-    pub fn say(&mut self, words: impl FnOnce() -> String) {
+    pub fn log_line(&mut self, message: impl FnOnce() -> String) {
         let now_us = self.now_us;
         let Some(log) = &mut self.log else { return };
-        if log.len() == LINES_KEPT {
+        if log.len() == MAX_LOG_LINES {
             log.pop_front();
         }
-        let mut line = format!("{:>10.3} s  {}", now_us as f64 / 1e6, words());
+        let mut line = format!("{:>10.3} s  {}", now_us as f64 / 1e6, message());
         if line.len() > 300 {
             let end = (0..=300).rev().find(|at| line.is_char_boundary(*at));
             line.truncate(end.unwrap_or(0));

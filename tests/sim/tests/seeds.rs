@@ -4,20 +4,20 @@ use platform_simulator::{Defect, simulate, simulate_all};
 use std::collections::BTreeSet;
 
 /// Within so many seeds each defect is found.
-const SEEDS_FOR_A_DEFECT: u64 = 100;
+const MAX_SEEDS_PER_DEFECT: u64 = 100;
 /// What can be judged without the tracking store: the points of metrics (I8) are its own.
-const JUDGED: [&str; 13] = [
+const CHECKED_INVARIANTS: [&str; 13] = [
     "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13", "I14",
 ];
 
 #[test]
-fn fifty_seeds_keep_every_invariant() {
+fn invariants_hold_for_50_seeds() {
     assert_invariants_hold(50);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_thousand_seeds_keep_every_invariant() {
+fn invariants_hold_for_1000_seeds() {
     assert_invariants_hold(1_000);
 }
 
@@ -38,11 +38,11 @@ fn assert_invariants_hold(seeds: u64) {
 }
 
 #[test]
-fn every_planted_defect_is_found_and_every_invariant_by_one() {
+fn injected_defects_are_detected_and_cover_every_invariant() {
     let mut missed = Vec::new();
     let mut broken = BTreeSet::new();
     for defect in Defect::all() {
-        let outcomes = simulate_all(1..SEEDS_FOR_A_DEFECT + 1, Some(*defect), true);
+        let outcomes = simulate_all(1..MAX_SEEDS_PER_DEFECT + 1, Some(*defect), true);
         let last = outcomes.last().expect("at least one seed");
         match &last.violation {
             Some(violation) => {
@@ -55,15 +55,15 @@ fn every_planted_defect_is_found_and_every_invariant_by_one() {
     }
     assert!(
         missed.is_empty(),
-        "not found within {SEEDS_FOR_A_DEFECT} seeds: {missed:?}"
+        "not found within {MAX_SEEDS_PER_DEFECT} seeds: {missed:?}"
     );
-    for invariant in JUDGED {
+    for invariant in CHECKED_INVARIANTS {
         assert!(broken.contains(invariant), "no defect breaks {invariant}");
     }
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace() {
+fn same_seed_gives_same_trace() {
     for seed in 1..10 {
         let first = simulate(seed, None, false);
         let second = simulate(seed, None, true);

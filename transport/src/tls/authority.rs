@@ -1,6 +1,6 @@
 //! The cluster's own certificate authority.
 
-use super::replica::REPLICA_NAMES;
+use super::replica::REPLICA_WILDCARD;
 use super::{Party, SERVER_NAME, Subject, fingerprint};
 use crate::error::TransportError;
 use rcgen::{
@@ -11,14 +11,14 @@ use std::time::{Duration, SystemTime};
 use time::OffsetDateTime;
 
 /// How long a certificate holds. It is renewed at half of it.
-pub const LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 /// The authority outlives the machines: replacing it means that everybody joins anew.
-const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3_600);
+const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3_600);
 /// Clocks of two machines may differ by so much.
-const SKEW: Duration = Duration::from_secs(600);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
 
 /// Signs certificates. Whoever holds its key can speak for any party.
-pub struct Authority {
+pub struct CertificateAuthority {
     certificate_pem: String,
     certificate_der: Vec<u8>,
     key_pem: String,
@@ -26,14 +26,14 @@ pub struct Authority {
 }
 
 /// A key of one's own, and the request to certify it.
-pub struct Request {
+pub struct SigningRequest {
     /// PKCS #8, PEM. It never leaves the machine.
     pub key_pem: String,
     /// PKCS #10, PEM.
     pub request_pem: String,
 }
 
-impl Request {
+impl SigningRequest {
     /// A fresh key.
     ///
     /// # Errors
@@ -49,7 +49,7 @@ impl Request {
     }
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// A new authority.
     ///
     /// # Errors
@@ -58,11 +58,11 @@ impl Authority {
     pub fn new(now: SystemTime) -> Result<Self, TransportError> {
         let key = KeyPair::generate()?;
         let mut parameters = CertificateParams::default();
-        parameters.distinguished_name = named("platform cluster authority");
+        parameters.distinguished_name = common_name("platform cluster authority");
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        parameters.not_before = OffsetDateTime::from(now - SKEW);
-        parameters.not_after = OffsetDateTime::from(now + AUTHORITY_LIFETIME);
+        parameters.not_before = OffsetDateTime::from(now - MAX_CLOCK_SKEW);
+        parameters.not_after = OffsetDateTime::from(now + CA_LIFETIME);
         let certificate = parameters.self_signed(&key)?;
         Self::from_pem(&certificate.pem(), &key.serialize_pem())
     }
@@ -76,7 +76,7 @@ impl Authority {
         let key = KeyPair::from_pem(key_pem)?;
         Ok(Self {
             certificate_pem: certificate_pem.to_owned(),
-            certificate_der: super::identity::one_certificate(certificate_pem)?.to_vec(),
+            certificate_der: super::identity::parse_certificate(certificate_pem)?.to_vec(),
             key_pem: key_pem.to_owned(),
             issuer: Issuer::from_ca_cert_pem(certificate_pem, key)?,
         })
@@ -88,7 +88,7 @@ impl Authority {
     /// # Errors
     ///
     /// The request is malformed, or was not made by whoever holds its key.
-    pub fn certify(
+    pub fn issue(
         &self,
         request_pem: &str,
         subject: &Subject,
@@ -97,28 +97,28 @@ impl Authority {
     ) -> Result<String, TransportError> {
         let mut request = CertificateSigningRequestParams::from_pem(request_pem)?;
         let mut parameters = CertificateParams::default();
-        parameters.distinguished_name = named("platform");
+        parameters.distinguished_name = common_name("platform");
         parameters.is_ca = IsCa::ExplicitNoCa;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        parameters.not_before = OffsetDateTime::from(now - SKEW);
-        parameters.not_after = OffsetDateTime::from(now + LIFETIME);
+        parameters.not_before = OffsetDateTime::from(now - MAX_CLOCK_SKEW);
+        parameters.not_after = OffsetDateTime::from(now + CERTIFICATE_LIFETIME);
         let uri = SanType::URI(subject.to_string().try_into()?);
         parameters.subject_alt_names = vec![uri];
-        let answers_as: Vec<&str> = match subject.party {
+        let server_names: Vec<&str> = match subject.party {
             Party::Coordinator(_) => {
                 let hosts = hosts.iter().map(String::as_str);
                 std::iter::once(SERVER_NAME).chain(hosts).collect()
             }
-            Party::Agent(_) => vec![REPLICA_NAMES],
+            Party::Agent(_) => vec![REPLICA_WILDCARD],
             Party::Gateway(_) => Vec::new(),
         };
-        if !answers_as.is_empty() {
+        if !server_names.is_empty() {
             parameters
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        for host in answers_as {
+        for host in server_names {
             let name = match host.trim_matches(['[', ']']).parse() {
                 Ok(address) => SanType::IpAddress(address),
                 Err(_) => SanType::DnsName(host.to_owned().try_into()?),
@@ -146,7 +146,7 @@ impl Authority {
     }
 }
 
-fn named(name: &str) -> DistinguishedName {
+fn common_name(name: &str) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
     names

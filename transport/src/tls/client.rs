@@ -1,7 +1,7 @@
 //! TLS settings of clients: which servers they trust, and which certificate they present.
 
 use super::crypto::provider;
-use super::verifier::{Judge, Judged};
+use super::verifier::{PolicyVerifier, TrustPolicy};
 use super::{Identity, fingerprint, identity};
 use crate::error::TransportError;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier as _};
@@ -28,22 +28,22 @@ pub fn client_config(identity: &Arc<Identity>) -> Result<ClientConfig, Transport
 /// # Errors
 ///
 /// The PEM is no certificate authority.
-pub fn plain_config(authority_pem: Option<&str>) -> Result<ClientConfig, TransportError> {
+pub fn anonymous_client_config(ca_pem: Option<&str>) -> Result<ClientConfig, TransportError> {
     let mut roots = RootCertStore::empty();
-    if let Some(pem) = authority_pem {
-        roots.add(identity::one_certificate(pem)?)?;
+    if let Some(pem) = ca_pem {
+        roots.add(identity::parse_certificate(pem)?)?;
     }
-    trusting(roots)
+    config_with_roots(roots)
 }
 
 /// For servers outside the cluster: trusts the machine's certificate authorities, or those of `SSL_CERT_FILE`.
-pub fn outside_config() -> ClientConfig {
+pub fn external_client_config() -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    trusting(roots).expect("ring supports the default versions of TLS")
+    config_with_roots(roots).expect("ring supports the default versions of TLS")
 }
 
-fn trusting(roots: RootCertStore) -> Result<ClientConfig, TransportError> {
+fn config_with_roots(roots: RootCertStore) -> Result<ClientConfig, TransportError> {
     Ok(ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
@@ -55,25 +55,25 @@ fn trusting(roots: RootCertStore) -> Result<ClientConfig, TransportError> {
 /// # Errors
 ///
 /// None but those of TLS itself.
-pub fn joining_config(authority_fingerprint: &str) -> Result<ClientConfig, TransportError> {
-    let verifier = PinnedAuthority {
-        fingerprint: authority_fingerprint.to_lowercase(),
+pub fn pinned_client_config(ca_fingerprint: &str) -> Result<ClientConfig, TransportError> {
+    let verifier = PinnedCa {
+        fingerprint: ca_fingerprint.to_lowercase(),
     };
     Ok(ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Judged(verifier)))
+        .with_custom_certificate_verifier(Arc::new(PolicyVerifier(verifier)))
         .with_no_client_auth())
 }
 
 /// Trusts the authority of this fingerprint, which the server sends along.
 #[derive(Debug)]
-struct PinnedAuthority {
+struct PinnedCa {
     fingerprint: String,
 }
 
-impl Judge for PinnedAuthority {
-    fn judge(
+impl TrustPolicy for PinnedCa {
+    fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -81,7 +81,7 @@ impl Judge for PinnedAuthority {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let authority = intermediates
+        let ca = intermediates
             .iter()
             .find(|certificate| fingerprint(certificate) == self.fingerprint)
             .ok_or_else(|| {
@@ -91,7 +91,7 @@ impl Judge for PinnedAuthority {
                 )
             })?;
         let mut roots = RootCertStore::empty();
-        roots.add(authority.clone().into_owned())?;
+        roots.add(ca.clone().into_owned())?;
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
             .build()
             .map_err(|error| Error::General(error.to_string()))?;

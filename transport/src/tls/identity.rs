@@ -15,7 +15,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 /// the new certificate, on both sides.
 #[derive(Debug)]
 pub struct Identity {
-    authority: CertificateDer<'static>,
+    ca: CertificateDer<'static>,
     current: RwLock<Arc<CertifiedKey>>,
 }
 
@@ -26,14 +26,14 @@ impl Identity {
     ///
     /// They do not belong together.
     pub fn new(
-        authority_pem: &str,
+        ca_pem: &str,
         certificate_pem: &str,
         key_pem: &str,
     ) -> Result<Arc<Self>, TransportError> {
-        let authority = one_certificate(authority_pem)?;
-        let current = certified(&authority, certificate_pem, key_pem)?;
+        let ca = parse_certificate(ca_pem)?;
+        let current = certified_key(&ca, certificate_pem, key_pem)?;
         Ok(Arc::new(Self {
-            authority,
+            ca,
             current: RwLock::new(current),
         }))
     }
@@ -44,17 +44,17 @@ impl Identity {
     ///
     /// It does not belong to the key.
     pub fn renew(&self, certificate_pem: &str, key_pem: &str) -> Result<(), TransportError> {
-        let renewed = certified(&self.authority, certificate_pem, key_pem)?;
+        let renewed = certified_key(&self.ca, certificate_pem, key_pem)?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = renewed;
         Ok(())
     }
 
     /// Whom its certificate speaks for.
     pub fn subject(&self) -> Option<Subject> {
-        Subject::of_certificate(self.certified().end_entity_cert().ok()?)
+        Subject::from_certificate(self.certified_key().end_entity_cert().ok()?)
     }
 
-    fn certified(&self) -> Arc<CertifiedKey> {
+    fn certified_key(&self) -> Arc<CertifiedKey> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -76,9 +76,9 @@ impl Identity {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(Shown {
-                own: Arc::clone(self),
-                public: public.map(Certificate::read).transpose()?,
+            .with_cert_resolver(Arc::new(CertResolver {
+                identity: Arc::clone(self),
+                public: public.map(Certificate::parse).transpose()?,
             }));
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(config)
@@ -86,24 +86,24 @@ impl Identity {
 
     pub(crate) fn roots(&self) -> Result<RootCertStore, TransportError> {
         let mut roots = RootCertStore::empty();
-        roots.add(self.authority.clone())?;
+        roots.add(self.ca.clone())?;
         Ok(roots)
     }
 }
 
 /// What a server shows.
 #[derive(Debug)]
-struct Shown {
-    own: Arc<Identity>,
+struct CertResolver {
+    identity: Arc<Identity>,
     public: Option<Arc<CertifiedKey>>,
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for CertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         // The platform's own clients ask for this name whatever the address, and believe the cluster's authority alone.
         match &self.public {
             Some(public) if hello.server_name() != Some(SERVER_NAME) => Some(Arc::clone(public)),
-            _ => Some(self.own.certified()),
+            _ => Some(self.identity.certified_key()),
         }
     }
 }
@@ -126,14 +126,14 @@ impl std::fmt::Debug for Certificate {
 }
 
 impl Certificate {
-    fn read(&self) -> Result<Arc<CertifiedKey>, TransportError> {
+    fn parse(&self) -> Result<Arc<CertifiedKey>, TransportError> {
         let chain = CertificateDer::pem_slice_iter(self.chain.as_bytes());
         let chain = chain
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| TransportError::Malformed(format!("not a certificate: {error}")))?;
         if chain.is_empty() {
-            let why = "not a certificate: the file has none";
-            return Err(TransportError::Malformed(why.to_owned()));
+            let reason = "not a certificate: the file has none";
+            return Err(TransportError::Malformed(reason.to_owned()));
         }
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes())
             .map_err(|error| TransportError::Malformed(format!("not a key: {error}")))?;
@@ -143,7 +143,7 @@ impl Certificate {
 
 impl ResolvesClientCert for Identity {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.certified())
+        Some(self.certified_key())
     }
 
     fn has_certs(&self) -> bool {
@@ -156,29 +156,29 @@ impl ResolvesClientCert for Identity {
 /// # Errors
 ///
 /// The chain or the key is malformed, or they do not belong together.
-pub fn public_server_config(shown: &Certificate) -> Result<ServerConfig, TransportError> {
+pub fn public_server_config(certificate: &Certificate) -> Result<ServerConfig, TransportError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(shown.read()?)));
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(certificate.parse()?)));
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
 }
 
 /// The certificate of a PEM file with one.
-pub(crate) fn one_certificate(pem: &str) -> Result<CertificateDer<'static>, TransportError> {
+pub(crate) fn parse_certificate(pem: &str) -> Result<CertificateDer<'static>, TransportError> {
     CertificateDer::from_pem_slice(pem.as_bytes())
         .map_err(|error| TransportError::Malformed(format!("not a certificate: {error}")))
 }
 
 /// The authority goes along, so that a newcomer who knows its fingerprint alone can check the chain.
-fn certified(
-    authority: &CertificateDer<'static>,
+fn certified_key(
+    ca: &CertificateDer<'static>,
     certificate_pem: &str,
     key_pem: &str,
 ) -> Result<Arc<CertifiedKey>, TransportError> {
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
         .map_err(|error| TransportError::Malformed(format!("not a key: {error}")))?;
-    let chain = vec![one_certificate(certificate_pem)?, authority.clone()];
+    let chain = vec![parse_certificate(certificate_pem)?, ca.clone()];
     Ok(Arc::new(CertifiedKey::from_der(chain, key, &provider())?))
 }

@@ -20,9 +20,11 @@ mod replica;
 mod subject;
 mod verifier;
 
-pub use authority::{Authority, LIFETIME, Request};
-pub use client::{client_config, joining_config, outside_config, plain_config};
+pub use authority::{CERTIFICATE_LIFETIME, CertificateAuthority, SigningRequest};
+pub use client::{
+    anonymous_client_config, client_config, external_client_config, pinned_client_config,
+};
 pub use crypto::fingerprint;
 pub use identity::{Certificate, Identity, public_server_config};
-pub use replica::{replica_config, replica_name, replica_of_name};
+pub use replica::{replica_config, replica_from_sni, replica_name};
 pub use subject::{Party, SERVER_NAME, Subject};

@@ -1,7 +1,7 @@
 //! The way to a replica on another machine: its node answers for it, and the name that TLS asks for says which.
 
 use super::crypto::provider;
-use super::verifier::{Judge, Judged};
+use super::verifier::{PolicyVerifier, TrustPolicy};
 use super::{Identity, Party, Subject};
 use crate::error::TransportError;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier as _};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 const DOMAIN: &str = ".replica.platform.internal";
 /// Every node's certificate is for all of them; whose it is says the subject within it.
-pub(crate) const REPLICA_NAMES: &str = "*.replica.platform.internal";
+pub(crate) const REPLICA_WILDCARD: &str = "*.replica.platform.internal";
 
 /// The name by which TLS asks for a replica such as `run-17-1-0`.
 ///
@@ -25,7 +25,7 @@ pub fn replica_name(replica: &str) -> Result<ServerName<'static>, TransportError
 }
 
 /// The replica that was asked for by this name.
-pub fn replica_of_name(name: &str) -> Option<&str> {
+pub fn replica_from_sni(name: &str) -> Option<&str> {
     name.strip_suffix(DOMAIN)
 }
 
@@ -42,14 +42,14 @@ pub fn replica_config(
     let chain = WebPkiServerVerifier::builder_with_provider(roots, provider())
         .build()
         .map_err(|error| TransportError::Malformed(error.to_string()))?;
-    let verifier = OneNode {
+    let verifier = PinnedNode {
         chain,
         party: Party::Agent(node.to_owned()),
     };
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Judged(verifier)))
+        .with_custom_certificate_verifier(Arc::new(PolicyVerifier(verifier)))
         .with_client_cert_resolver(Arc::clone(identity) as Arc<dyn ResolvesClientCert>);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
@@ -57,13 +57,13 @@ pub fn replica_config(
 
 /// What TLS wants of every server, and that it is this one.
 #[derive(Debug)]
-struct OneNode {
+struct PinnedNode {
     chain: Arc<WebPkiServerVerifier>,
     party: Party,
 }
 
-impl Judge for OneNode {
-    fn judge(
+impl TrustPolicy for PinnedNode {
+    fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -78,7 +78,7 @@ impl Judge for OneNode {
             ocsp_response,
             now,
         )?;
-        match Subject::of_certificate(end_entity) {
+        match Subject::from_certificate(end_entity) {
             Some(subject) if subject.party == self.party => Ok(verified),
             _ => Err(Error::General("another node answers".to_owned())),
         }

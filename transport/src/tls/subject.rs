@@ -63,7 +63,7 @@ impl FromStr for Subject {
 
 impl Subject {
     /// Whom a certificate speaks for, if it is one of ours. Whether it is valid is TLS's to say.
-    pub fn of_certificate(der: &[u8]) -> Option<Self> {
+    pub fn from_certificate(der: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::certificate::X509Certificate::from_der(der).ok()?;
         let names = certificate.subject_alternative_name().ok()??;
         names
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subject_reads_as_it_was_written_and_nothing_else_does() {
+    fn subject_round_trips_and_rejects_malformed_uris() {
         for party in [
             Party::Coordinator(3),
             Party::Agent("node-7".to_owned()),
@@ -95,7 +95,7 @@ mod tests {
             let subject = Subject { party, credential };
             assert_eq!(subject.to_string().parse(), Ok(subject));
         }
-        for wrong in [
+        for invalid in [
             "",
             "platform://coordinator/x/c1",
             "platform://agent//c1",
@@ -104,7 +104,7 @@ mod tests {
             "platform://user/ana/c1",
             "https://agent/node-7/c1",
         ] {
-            assert_eq!(wrong.parse::<Subject>(), Err(()), "{wrong}");
+            assert_eq!(invalid.parse::<Subject>(), Err(()), "{invalid}");
         }
     }
 }

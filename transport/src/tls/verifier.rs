@@ -8,9 +8,9 @@ use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use std::fmt::Debug;
 
 /// Whether a server is who it should be, by its certificate.
-pub trait Judge: Debug + Send + Sync {
+pub trait TrustPolicy: Debug + Send + Sync {
     /// See [`ServerCertVerifier::verify_server_cert`].
-    fn judge(
+    fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -22,9 +22,9 @@ pub trait Judge: Debug + Send + Sync {
 
 /// Trusts whom the judge trusts.
 #[derive(Debug)]
-pub struct Judged<J>(pub J);
+pub struct PolicyVerifier<J>(pub J);
 
-impl<J: Judge> ServerCertVerifier for Judged<J> {
+impl<J: TrustPolicy> ServerCertVerifier for PolicyVerifier<J> {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -33,8 +33,8 @@ impl<J: Judge> ServerCertVerifier for Judged<J> {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let judge = &self.0;
-        judge.judge(end_entity, intermediates, server_name, ocsp_response, now)
+        let policy = &self.0;
+        policy.verify(end_entity, intermediates, server_name, ocsp_response, now)
     }
 
     fn verify_tls12_signature(

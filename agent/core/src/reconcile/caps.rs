@@ -19,7 +19,7 @@ pub enum MemoryCap {
 
 /// Memory of one device that the processes of one member hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HeldMemory {
+pub struct DeviceMemoryUsage {
     /// Member.
     pub key: Key,
     /// Id of the device.
@@ -31,45 +31,45 @@ pub struct HeldMemory {
 impl Core {
     /// Devices of whose memory somebody who lives may hold a part only.
     pub fn capped_devices(&self) -> BTreeSet<String> {
-        let live = self.members.values().filter(|member| member.may_live());
-        live.flat_map(|member| &member.assignment.devices)
+        let live = self.ranks.values().filter(|rank| rank.may_be_alive());
+        live.flat_map(|rank| &rank.assignment.devices)
             .filter(|device| device.memory_mib > 0 && !device.simulated)
             .map(|device| device.id.clone())
             .collect()
     }
 
     /// Ends whoever holds more than it may. It has no grace: its neighbours pay for each moment.
-    pub fn hold_to_caps(&mut self, held: &[HeldMemory], now: Now) -> Vec<Action> {
+    pub fn enforce_memory_caps(&mut self, usages: &[DeviceMemoryUsage], now: Now) -> Vec<Action> {
         let mut actions = Vec::new();
-        for one in held {
-            let Some(member) = self.members.get_mut(&one.key) else {
+        for usage in usages {
+            let Some(rank) = self.ranks.get_mut(&usage.key) else {
                 continue;
             };
-            let devices = member.assignment.devices.iter();
+            let devices = rank.assignment.devices.iter();
             let cap = devices
-                .filter(|device| device.memory_mib > 0 && device.id == one.device)
+                .filter(|device| device.memory_mib > 0 && device.id == usage.device)
                 .map(|device| (device.index, device.memory_mib))
                 .next();
-            let Some((device, allowed_mib)) = cap.filter(|(_, cap)| one.memory_mib > *cap) else {
+            let Some((device, allowed_mib)) = cap.filter(|(_, cap)| usage.memory_mib > *cap) else {
                 continue;
             };
             let cause = StopCause::DeviceMemory {
                 device,
-                used_mib: one.memory_mib,
+                used_mib: usage.memory_mib,
                 allowed_mib,
             };
-            if member.stop(cause, 0, now, &mut actions) {
-                self.outbox.changed(one.key);
+            if rank.stop(cause, 0, now, &mut actions) {
+                self.outbox.mark_changed(usage.key);
             }
-            self.settle(one.key, &mut actions);
+            self.after_change(usage.key, &mut actions);
         }
         actions
     }
 
     /// How its caps are enforced has changed: that is told with its next report.
     pub fn enforcement_changed(&mut self, key: Key) {
-        if self.members.contains_key(&key) {
-            self.outbox.changed(key);
+        if self.ranks.contains_key(&key) {
+            self.outbox.mark_changed(key);
         }
     }
 }

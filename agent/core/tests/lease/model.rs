@@ -11,14 +11,14 @@ use agent_core::Lease;
 
 const TICK_US: u64 = 1_000_000;
 /// Ticks of a lease.
-const LEASE: u8 = 3;
+const LEASE_TICKS: u8 = 3;
 /// Ticks that the leader waits beyond it: one for clocks that part, one for a leader that does not know
 /// yet that it is none.
-const MARGIN: u8 = 2;
+const MARGIN_TICKS: u8 = 2;
 /// Ticks for which a leader that was deposed goes on answering.
-const DEPOSED_ANSWERS: u8 = 2;
+const DEPOSED_LEADER_TICKS: u8 = 2;
 /// After so many attempts the run is given up.
-const MOST_ATTEMPTS: u8 = 3;
+const MAX_ATTEMPTS: u8 = 3;
 
 /// What keeps two attempts apart. Each can be taken out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,11 +30,11 @@ pub enum Rule {
     /// A leader that was deposed stops answering.
     DeposedLeaderStops,
     /// A lease counts from when it was asked for, not from when the answer came.
-    CountsFromTheAsking,
+    LeaseCountsFromRequest,
     /// What the agent does not stop the watchdog does.
     Watchdog,
     /// An agent that starts anew has the lease that it had.
-    RestartLengthensNothing,
+    RestartKeepsLease,
     /// A node that is about to be declared lost is not listened to until it has been.
     CutOffBeforeTheLoss,
     /// Nothing starts where the lease is over.
@@ -47,9 +47,9 @@ pub const RULES: [Rule; 9] = [
     Rule::Margin,
     Rule::NewLeaderWaits,
     Rule::DeposedLeaderStops,
-    Rule::CountsFromTheAsking,
+    Rule::LeaseCountsFromRequest,
     Rule::Watchdog,
-    Rule::RestartLengthensNothing,
+    Rule::RestartKeepsLease,
     Rule::CutOffBeforeTheLoss,
     Rule::StartsUnderALease,
     Rule::EpochIsChecked,
@@ -57,7 +57,7 @@ pub const RULES: [Rule; 9] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Run {
-    Waits,
+    Queued,
     /// Its last attempt is on the node that can be cut off.
     Here,
     Elsewhere,
@@ -66,8 +66,8 @@ enum Run {
 
 /// The node, as who leads sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Standing {
-    Heard,
+enum NodeStatus {
+    Connected,
     /// Its loss is proposed, and not yet in the log.
     BeingLost,
     Lost,
@@ -75,14 +75,14 @@ enum Standing {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Agent {
-    Lives,
-    Hangs,
+    Alive,
+    Hung,
     Dead,
 }
 
 /// On its way up, with its age by the node's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Up {
+enum NodeMessage {
     Hello(u8),
     Heartbeat(u8),
 }
@@ -92,11 +92,11 @@ enum Up {
 pub struct World {
     run: Run,
     attempt: u8,
-    standing: Standing,
+    node_status: NodeStatus,
     /// Ticks since the node was heard, or since this leader began.
-    unheard: u8,
-    deposed_answers: u8,
-    up: Option<Up>,
+    silent_ticks: u8,
+    deposed_leader_ticks: u8,
+    request: Option<NodeMessage>,
     /// The age of what it answers.
     renewal: Option<u8>,
     start: Option<u8>,
@@ -110,28 +110,28 @@ pub struct World {
     alive_here: u8,
     alive_elsewhere: u8,
     /// Ticks since the clocks last parted.
-    agreed: u8,
+    ticks_since_drift: u8,
     /// An old attempt has changed the run.
     pub is_overwritten: bool,
 }
 
-pub fn first() -> World {
+pub fn initial_state() -> World {
     World {
-        run: Run::Waits,
+        run: Run::Queued,
         attempt: 0,
-        standing: Standing::Heard,
-        unheard: 0,
-        deposed_answers: 0,
-        up: None,
+        node_status: NodeStatus::Connected,
+        silent_ticks: 0,
+        deposed_leader_ticks: 0,
+        request: None,
         renewal: None,
         start: None,
         report: None,
-        agent: Agent::Lives,
+        agent: Agent::Alive,
         lease_age: 0,
         started: 0,
         alive_here: 0,
         alive_elsewhere: 0,
-        agreed: LEASE,
+        ticks_since_drift: LEASE_TICKS,
         is_overwritten: false,
     }
 }
@@ -147,7 +147,7 @@ impl World {
     }
 
     fn lease() -> Lease {
-        let length_us = u64::from(LEASE) * TICK_US;
+        let length_us = u64::from(LEASE_TICKS) * TICK_US;
         Lease {
             length_us,
             end_us: length_us,
@@ -159,11 +159,11 @@ impl World {
     }
 
     /// The attempt is over, and not by success.
-    fn try_again(&mut self) {
-        self.run = if self.attempt == 1 << (MOST_ATTEMPTS - 1) {
+    fn fail_attempt(&mut self) {
+        self.run = if self.attempt == 1 << (MAX_ATTEMPTS - 1) {
             Run::Ended
         } else {
-            Run::Waits
+            Run::Queued
         };
     }
 
@@ -183,52 +183,52 @@ pub fn next(world: &World, without: Option<Rule>) -> Vec<Step<World>> {
             steps.push((name, is_fault, after));
         }
     };
-    time_passes(world, without, &mut add);
-    the_leader_acts(world, without, &mut add);
-    the_node_acts(world, without, &mut add);
-    something_breaks(world, without, &mut add);
+    add_clock_steps(world, without, &mut add);
+    add_leader_steps(world, without, &mut add);
+    add_node_steps(world, without, &mut add);
+    add_fault_steps(world, without, &mut add);
     steps
 }
 
-type Add<'a> = &'a mut dyn FnMut(&'static str, bool, &dyn Fn(&mut World));
+type AddStep<'a> = &'a mut dyn FnMut(&'static str, bool, &dyn Fn(&mut World));
 
-fn time_passes(world: &World, without: Option<Rule>, add: Add) {
+fn add_clock_steps(world: &World, without: Option<Rule>, add: AddStep) {
     let node_ticks = |world: &mut World| {
-        let older = |age: u8| (age + 1).min(LEASE);
+        let older = |age: u8| (age + 1).min(LEASE_TICKS);
         world.lease_age = older(world.lease_age);
-        world.up = world.up.map(|up| match up {
-            Up::Hello(age) => Up::Hello(older(age)),
-            Up::Heartbeat(age) => Up::Heartbeat(older(age)),
+        world.request = world.request.map(|request| match request {
+            NodeMessage::Hello(age) => NodeMessage::Hello(older(age)),
+            NodeMessage::Heartbeat(age) => NodeMessage::Heartbeat(older(age)),
         });
         world.renewal = world.renewal.map(older);
     };
     let leader_ticks = |world: &mut World| {
-        world.unheard = (world.unheard + 1).min(LEASE + MARGIN);
+        world.silent_ticks = (world.silent_ticks + 1).min(LEASE_TICKS + MARGIN_TICKS);
         if without != Some(Rule::DeposedLeaderStops) {
-            world.deposed_answers = world.deposed_answers.saturating_sub(1);
+            world.deposed_leader_ticks = world.deposed_leader_ticks.saturating_sub(1);
         }
     };
-    let is_guarded = world.agent == Agent::Lives || without != Some(Rule::Watchdog);
+    let is_guarded = world.agent == Agent::Alive || without != Some(Rule::Watchdog);
     let next_tick_us = u64::from(world.lease_age + 1) * TICK_US;
     let must_fence_first = next_tick_us > World::lease().kill_at_us() && is_guarded;
     if world.alive_here == 0 || !must_fence_first {
         add("a tick", false, &|world| {
             node_ticks(world);
             leader_ticks(world);
-            world.agreed = (world.agreed + 1).min(LEASE);
+            world.ticks_since_drift = (world.ticks_since_drift + 1).min(LEASE_TICKS);
         });
     }
-    if world.agreed == LEASE {
+    if world.ticks_since_drift == LEASE_TICKS {
         add("a tick that the node's clock misses", true, &|world| {
             leader_ticks(world);
-            world.agreed = 0;
+            world.ticks_since_drift = 0;
         });
     }
 }
 
-fn the_leader_acts(world: &World, without: Option<Rule>, add: Add) {
-    if world.run == Run::Waits {
-        if world.standing == Standing::Heard {
+fn add_leader_steps(world: &World, without: Option<Rule>, add: AddStep) {
+    if world.run == Run::Queued {
+        if world.node_status == NodeStatus::Connected {
             add("the run is placed on the node", false, &|world| {
                 world.start = Some(world.next_attempt());
                 world.run = Run::Here;
@@ -245,74 +245,74 @@ fn the_leader_acts(world: &World, without: Option<Rule>, add: Add) {
             world.run = Run::Ended;
         });
     }
-    let patience = match without {
-        Some(Rule::Margin) => LEASE,
-        _ => LEASE + MARGIN,
+    let timeout = match without {
+        Some(Rule::Margin) => LEASE_TICKS,
+        _ => LEASE_TICKS + MARGIN_TICKS,
     };
-    if world.standing == Standing::Heard && world.unheard >= patience {
+    if world.node_status == NodeStatus::Connected && world.silent_ticks >= timeout {
         add("the leader proposes the node's loss", false, &|world| {
-            world.standing = Standing::BeingLost;
+            world.node_status = NodeStatus::BeingLost;
         });
     }
-    if world.standing == Standing::BeingLost {
+    if world.node_status == NodeStatus::BeingLost {
         add("the node is lost", false, &|world| {
-            world.standing = Standing::Lost;
+            world.node_status = NodeStatus::Lost;
             if world.run == Run::Here {
-                world.try_again();
+                world.fail_attempt();
             }
         });
     }
-    if let Some(up) = world.up {
-        let is_heard = match (up, world.standing) {
-            (_, Standing::Heard) | (Up::Hello(_), Standing::Lost) => true,
-            (_, Standing::BeingLost) => without == Some(Rule::CutOffBeforeTheLoss),
-            (Up::Heartbeat(_), Standing::Lost) => false,
+    if let Some(request) = world.request {
+        let is_accepted = match (request, world.node_status) {
+            (_, NodeStatus::Connected) | (NodeMessage::Hello(_), NodeStatus::Lost) => true,
+            (_, NodeStatus::BeingLost) => without == Some(Rule::CutOffBeforeTheLoss),
+            (NodeMessage::Heartbeat(_), NodeStatus::Lost) => false,
         };
-        let (Up::Hello(age) | Up::Heartbeat(age)) = up;
+        let (NodeMessage::Hello(age) | NodeMessage::Heartbeat(age)) = request;
         add("the leader hears the node", false, &|world| {
-            world.up = None;
-            if is_heard {
-                world.unheard = 0;
+            world.request = None;
+            if is_accepted {
+                world.silent_ticks = 0;
                 world.renewal = Some(age);
-                if world.standing == Standing::Lost {
-                    world.standing = Standing::Heard;
+                if world.node_status == NodeStatus::Lost {
+                    world.node_status = NodeStatus::Connected;
                 }
-                if matches!(up, Up::Hello(_)) {
+                if matches!(request, NodeMessage::Hello(_)) {
                     world.start = (world.run == Run::Here).then_some(world.attempt);
                 }
             }
         });
-        if world.deposed_answers > 0 && matches!(up, Up::Heartbeat(_)) {
+        if world.deposed_leader_ticks > 0 && matches!(request, NodeMessage::Heartbeat(_)) {
             add("a deposed leader answers the node", true, &|world| {
-                world.up = None;
+                world.request = None;
                 world.renewal = Some(age);
             });
         }
     }
     if let Some(reported) = world.report {
         let is_current = world.run == Run::Here && reported == world.attempt;
-        let is_believed = is_current
+        let is_applied = is_current
             || (without == Some(Rule::EpochIsChecked)
                 && matches!(world.run, Run::Here | Run::Elsewhere));
         add("the leader hears that an attempt ended", false, &|world| {
             world.report = None;
-            if is_believed {
-                world.try_again();
+            if is_applied {
+                world.fail_attempt();
                 world.is_overwritten |= !is_current;
             }
         });
     }
 }
 
-fn the_node_acts(world: &World, without: Option<Rule>, add: Add) {
-    if world.agent == Agent::Lives {
-        if world.up.is_none() {
+fn add_node_steps(world: &World, without: Option<Rule>, add: AddStep) {
+    if world.agent == Agent::Alive {
+        if world.request.is_none() {
             add("a heartbeat leaves", false, &|world| {
-                world.up = Some(Up::Heartbeat(0));
+                world.request = Some(NodeMessage::Heartbeat(0));
             });
         }
         add("the agent opens a session", false, &|world| {
-            world.up = Some(Up::Hello(0));
+            world.request = Some(NodeMessage::Hello(0));
             // What the stream before still carried is gone with it.
             world.renewal = None;
             world.start = None;
@@ -321,7 +321,7 @@ fn the_node_acts(world: &World, without: Option<Rule>, add: Add) {
             add("the lease is renewed", false, &|world| {
                 world.renewal = None;
                 world.lease_age = match without {
-                    Some(Rule::CountsFromTheAsking) => 0,
+                    Some(Rule::LeaseCountsFromRequest) => 0,
                     _ => world.lease_age.min(age),
                 };
             });
@@ -348,22 +348,22 @@ fn the_node_acts(world: &World, without: Option<Rule>, add: Add) {
         add("the attempt on the node ends by itself", false, &|world| {
             world.alive_here = 0;
         });
-        let is_guarded = world.agent == Agent::Lives || without != Some(Rule::Watchdog);
+        let is_guarded = world.agent == Agent::Alive || without != Some(Rule::Watchdog);
         if world.fences_now() && is_guarded {
             add("the attempt on the node is fenced", false, &|world| {
                 world.alive_here = 0;
             });
         }
     }
-    if world.agent != Agent::Lives {
+    if world.agent != Agent::Alive {
         let was_dead = world.agent == Agent::Dead;
         add("the agent is back", false, &|world| {
-            world.agent = Agent::Lives;
+            world.agent = Agent::Alive;
             if was_dead {
                 // What was on its way to the one before.
                 world.renewal = None;
                 world.start = None;
-                if without == Some(Rule::RestartLengthensNothing) {
+                if without == Some(Rule::RestartKeepsLease) {
                     world.lease_age = 0;
                 }
             }
@@ -371,28 +371,28 @@ fn the_node_acts(world: &World, without: Option<Rule>, add: Add) {
     }
 }
 
-fn something_breaks(world: &World, without: Option<Rule>, add: Add) {
-    add("a message up is lost", true, &|world| world.up = None);
+fn add_fault_steps(world: &World, without: Option<Rule>, add: AddStep) {
+    add("a message up is lost", true, &|world| world.request = None);
     add("a renewal is lost", true, &|world| world.renewal = None);
     add("a start is lost", true, &|world| world.start = None);
     add("a report is lost", true, &|world| world.report = None);
-    if world.agent == Agent::Lives {
-        add("the agent hangs", true, &|world| world.agent = Agent::Hangs);
+    if world.agent == Agent::Alive {
+        add("the agent hangs", true, &|world| world.agent = Agent::Hung);
     }
     add("the agent dies", true, &|world| world.agent = Agent::Dead);
     add("another leader is elected", true, &|world| {
-        world.unheard = match without {
-            Some(Rule::NewLeaderWaits) => LEASE + MARGIN,
+        world.silent_ticks = match without {
+            Some(Rule::NewLeaderWaits) => LEASE_TICKS + MARGIN_TICKS,
             _ => 0,
         };
         // On the session that the node had with it, if it had not ended that.
-        world.deposed_answers = match world.standing {
-            Standing::Heard => DEPOSED_ANSWERS,
-            Standing::BeingLost | Standing::Lost => 0,
+        world.deposed_leader_ticks = match world.node_status {
+            NodeStatus::Connected => DEPOSED_LEADER_TICKS,
+            NodeStatus::BeingLost | NodeStatus::Lost => 0,
         };
         // What the one before proposed and did not commit is gone.
-        if world.standing == Standing::BeingLost {
-            world.standing = Standing::Heard;
+        if world.node_status == NodeStatus::BeingLost {
+            world.node_status = NodeStatus::Connected;
         }
     });
 }

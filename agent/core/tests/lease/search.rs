@@ -11,76 +11,81 @@ use std::hash::Hash;
 pub type Step<S> = (&'static str, bool, S);
 
 /// All that was reached, and how.
-pub struct Reached<S> {
+pub struct StateGraph<S> {
     states: Vec<S>,
     /// The state before, and the step from there.
-    from: Vec<Option<(usize, &'static str)>>,
+    parents: Vec<Option<(usize, &'static str)>>,
     /// Who leads here without a fault.
-    before: Vec<Vec<u32>>,
+    predecessors: Vec<Vec<u32>>,
 }
 
 /// Follows every step from `first`, to the end or to the first state that is `wrong`.
 pub fn search<S: Copy + Eq + Hash + Debug>(
     first: S,
     next: impl Fn(&S) -> Vec<Step<S>>,
-    wrong: impl Fn(&S) -> bool,
-) -> (Reached<S>, Option<String>) {
-    let mut reached = Reached {
+    is_violation: impl Fn(&S) -> bool,
+) -> (StateGraph<S>, Option<String>) {
+    let mut graph = StateGraph {
         states: vec![first],
-        from: vec![None],
-        before: vec![Vec::new()],
+        parents: vec![None],
+        predecessors: vec![Vec::new()],
     };
-    let mut known = HashMap::from([(first, 0)]);
-    let mut waiting = VecDeque::from([0]);
-    while let Some(place) = waiting.pop_front() {
-        let state = reached.states[place];
-        if wrong(&state) {
-            let story = reached.story(place);
-            return (reached, Some(story));
+    let mut visited = HashMap::from([(first, 0)]);
+    let mut queue = VecDeque::from([0]);
+    while let Some(index) = queue.pop_front() {
+        let state = graph.states[index];
+        if is_violation(&state) {
+            let trace = graph.trace(index);
+            return (graph, Some(trace));
         }
         for (step, is_fault, after) in next(&state) {
-            let new = reached.states.len();
-            let to = *known.entry(after).or_insert(new);
+            let new = graph.states.len();
+            let to = *visited.entry(after).or_insert(new);
             if to == new {
-                reached.states.push(after);
-                reached.from.push(Some((place, step)));
-                reached.before.push(Vec::new());
-                waiting.push_back(new);
+                graph.states.push(after);
+                graph.parents.push(Some((index, step)));
+                graph.predecessors.push(Vec::new());
+                queue.push_back(new);
             }
             if !is_fault {
-                reached.before[to].push(u32::try_from(place).expect("fewer states than 2^32"));
+                graph.predecessors[to].push(u32::try_from(index).expect("fewer states than 2^32"));
             }
         }
     }
-    (reached, None)
+    (graph, None)
 }
 
-impl<S: Copy + Debug> Reached<S> {
+impl<S: Copy + Debug> StateGraph<S> {
     /// How many states there are.
     pub fn count(&self) -> usize {
         self.states.len()
     }
 
     /// A state from which no way without a fault leads to one that is `good`, if there is any.
-    pub fn stuck(&self, good: impl Fn(&S) -> bool) -> Option<String> {
-        let mut arrives: Vec<bool> = self.states.iter().map(good).collect();
-        let mut waiting: Vec<usize> = (0..arrives.len()).filter(|at| arrives[*at]).collect();
-        while let Some(place) = waiting.pop() {
-            for before in self.before[place].iter().map(|before| *before as usize) {
-                if !std::mem::replace(&mut arrives[before], true) {
-                    waiting.push(before);
+    pub fn stuck(&self, is_goal: impl Fn(&S) -> bool) -> Option<String> {
+        let mut reaches_goal: Vec<bool> = self.states.iter().map(is_goal).collect();
+        let mut queue: Vec<usize> = (0..reaches_goal.len())
+            .filter(|at| reaches_goal[*at])
+            .collect();
+        while let Some(index) = queue.pop() {
+            for previous in self.predecessors[index]
+                .iter()
+                .map(|previous| *previous as usize)
+            {
+                if !std::mem::replace(&mut reaches_goal[previous], true) {
+                    queue.push(previous);
                 }
             }
         }
-        let first = arrives.iter().position(|arrives| !arrives)?;
-        Some(self.story(first))
+        let first = reaches_goal.iter().position(|reaches_goal| !reaches_goal)?;
+        Some(self.trace(first))
     }
 
-    fn story(&self, mut place: usize) -> String {
-        let mut lines = vec![format!("{:?}", self.states[place])];
-        while let Some((before, step)) = self.from[place] {
+    fn trace(&self, mut index: usize) -> String {
+        let mut lines = vec![format!("{:?}", self.states[index])];
+        while let Some((previous, step)) = self.parents[index] {
             lines.push(step.to_owned());
-            place = before;
+            index = previous;
         }
         lines.reverse();
         lines.join("\n")

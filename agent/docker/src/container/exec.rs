@@ -1,9 +1,11 @@
 //! A program that somebody starts in a live container, by the engine's exec: it is held as the container is.
 
-use crate::daemon::client::Engine;
-use crate::daemon::errors::ENGINE;
+use crate::daemon::client::Daemon;
+use crate::daemon::errors::DAEMON_REQUEST;
 use agent_host::crash_points::around;
-use agent_runtime::exec::{MARK, Program, Size, Visit, output, pieces, unbroken};
+use agent_runtime::exec::{
+    ExecCommand, ExecSession, SESSION_ID_VARIABLE, TerminalSize, output, read_chunks, until_error,
+};
 use bollard::Docker;
 use bollard::container::LogOutput;
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
@@ -20,20 +22,20 @@ use tokio::io::AsyncWrite;
 use tokio::net::UnixStream;
 
 /// The engine says how a program ended a moment after its output did.
-const END_TOLD_WITHIN: Duration = Duration::from_secs(5);
-const ASK_AGAIN: Duration = Duration::from_millis(10);
+const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Both ways of a program.
-type Ways = (Pin<Box<dyn AsyncWrite + Send>>, BoxStream<'static, Out>);
+type ExecStreams = (Pin<Box<dyn AsyncWrite + Send>>, BoxStream<'static, Out>);
 
 pub(crate) async fn start(
-    engine: &Engine,
+    daemon: &Daemon,
     container: &str,
-    program: Program,
-) -> Result<Visit, String> {
-    let client = engine.client();
+    program: ExecCommand,
+) -> Result<ExecSession, String> {
+    let client = daemon.client();
     let has_terminal = program.terminal.is_some();
-    let mut environment = vec![format!("{MARK}={}", program.mark)];
+    let mut environment = vec![format!("{SESSION_ID_VARIABLE}={}", program.session_id)];
     if let Some(terminal) = program.terminal.as_ref().filter(|one| !one.name.is_empty()) {
         environment.push(format!("TERM={}", terminal.name));
     }
@@ -50,22 +52,22 @@ pub(crate) async fn start(
         },
     );
     let id = {
-        let _place = around(ENGINE, "make a program for a visitor");
-        created.await.map_err(refused)?.id
+        let _crash_point = around(DAEMON_REQUEST, "make a program for a visitor");
+        created.await.map_err(start_error)?.id
     };
-    let end = program.ending();
-    let place = around(ENGINE, "start a program for a visitor");
-    let (input, written) = if has_terminal {
-        with_terminal(engine.socket(), &id).await?
+    let end = program.kill_on_drop();
+    let crash_point = around(DAEMON_REQUEST, "start a program for a visitor");
+    let (input, chunks) = if has_terminal {
+        with_terminal(daemon.socket(), &id).await?
     } else {
         with_pipes(client, &id).await?
     };
-    let known = client.inspect_exec(&id).await.ok();
-    drop(place);
-    let process = known.and_then(|known| u32::try_from(known.pid?).ok());
+    let info = client.inspect_exec(&id).await.ok();
+    drop(crash_point);
+    let process = info.and_then(|info| u32::try_from(info.pid?).ok());
     let resize = {
         let (client, id) = (client.clone(), id.clone());
-        move |size: Size| {
+        move |size: TerminalSize| {
             let (client, id) = (client.clone(), id.clone());
             tokio::spawn(async move {
                 let size = ResizeExecOptions {
@@ -79,46 +81,46 @@ pub(crate) async fn start(
         }
     };
     if let Some(terminal) = &program.terminal {
-        resize(Size::from(terminal));
+        resize(TerminalSize::from(terminal));
     }
     let exit = exit_code(client.clone(), id);
-    Ok(Visit {
+    Ok(ExecSession {
         input,
-        output: written.chain(stream::once(exit)).boxed(),
+        output: chunks.chain(stream::once(exit)).boxed(),
         resize: Box::new(resize),
         process: process.filter(|process| *process > 0),
-        _end: end,
+        _cleanup: end,
     })
 }
 
-fn refused(error: impl std::fmt::Display) -> String {
+fn start_error(error: impl std::fmt::Display) -> String {
     format!("it cannot be started: {error}")
 }
 
-async fn with_pipes(client: &Docker, id: &str) -> Result<Ways, String> {
+async fn with_pipes(client: &Docker, id: &str) -> Result<ExecStreams, String> {
     let options = Some(StartExecOptions::default());
-    let started = client.start_exec(id, options).await.map_err(refused)?;
+    let started = client.start_exec(id, options).await.map_err(start_error)?;
     let StartExecResults::Attached {
-        output: written,
+        output: chunks,
         input,
     } = started
     else {
         return Err("the engine gives no way in".to_owned());
     };
-    let written = unbroken(written).map(|piece| match piece {
+    let chunks = until_error(chunks).map(|chunk| match chunk {
         LogOutput::StdErr { message } => Out::Errors(message.into()),
-        piece => output(piece.into_bytes()),
+        chunk => output(chunk.into_bytes()),
     });
-    Ok((input, written.boxed()))
+    Ok((input, chunks.boxed()))
 }
 
 /// What a terminal writes comes as it is, and the client would look for frames in it.
 /// <https://docs.docker.com/reference/api/engine/version/v1.47/#tag/Exec/operation/ExecStart>
-async fn with_terminal(socket: &Path, id: &str) -> Result<Ways, String> {
-    let stream = UnixStream::connect(socket).await.map_err(refused)?;
+async fn with_terminal(socket: &Path, id: &str) -> Result<ExecStreams, String> {
+    let stream = UnixStream::connect(socket).await.map_err(start_error)?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
-        .map_err(refused)?;
+        .map_err(start_error)?;
     tokio::spawn(connection.with_upgrades());
     let request = Request::post(format!("/exec/{id}/start"))
         .header(header::HOST, "docker")
@@ -128,29 +130,29 @@ async fn with_terminal(socket: &Path, id: &str) -> Result<Ways, String> {
         .body(Full::new(Bytes::from_static(
             br#"{"Detach":false,"Tty":true}"#,
         )))
-        .map_err(refused)?;
-    let answer = sender.send_request(request).await.map_err(refused)?;
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        let why = answer.into_body().collect().await.map_err(refused)?;
-        return Err(refused(String::from_utf8_lossy(&why.to_bytes())));
+        .map_err(start_error)?;
+    let response = sender.send_request(request).await.map_err(start_error)?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        let body = response.into_body().collect().await.map_err(start_error)?;
+        return Err(start_error(String::from_utf8_lossy(&body.to_bytes())));
     }
-    let stream = hyper::upgrade::on(answer).await.map_err(refused)?;
+    let stream = hyper::upgrade::on(response).await.map_err(start_error)?;
     let (reader, writer) = tokio::io::split(TokioIo::new(stream));
-    Ok((Box::pin(writer), pieces(reader).map(output).boxed()))
+    Ok((Box::pin(writer), read_chunks(reader).map(output).boxed()))
 }
 
 async fn exit_code(client: Docker, id: String) -> Out {
-    let asking = async {
-        let _place = around(ENGINE, "tell how a visitor's program ended");
+    let poll = async {
+        let _crash_point = around(DAEMON_REQUEST, "tell how a visitor's program ended");
         loop {
             match client.inspect_exec(&id).await {
-                Ok(known) if known.running == Some(true) => tokio::time::sleep(ASK_AGAIN).await,
-                Ok(known) => return known.exit_code,
+                Ok(info) if info.running == Some(true) => tokio::time::sleep(POLL_INTERVAL).await,
+                Ok(info) => return info.exit_code,
                 Err(_) => return None,
             }
         }
     };
-    let code = tokio::time::timeout(END_TOLD_WITHIN, asking).await;
+    let code = tokio::time::timeout(EXIT_CODE_TIMEOUT, poll).await;
     match code
         .ok()
         .flatten()

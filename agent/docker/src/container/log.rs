@@ -6,8 +6,8 @@
 //! not do: the pieces of a long line share one, and two streams may write theirs out of order. Where the engine has dropped
 //! the oldest lines since, for it keeps no more than it was told to, the last piece that was copied is looked for instead.
 
-use crate::daemon::client::{Engine, Found};
-use crate::daemon::errors::ENGINE;
+use crate::daemon::client::{ContainerInfo, Daemon};
+use crate::daemon::errors::DAEMON_REQUEST;
 use agent_host::crash_points::around;
 use agent_host::disk::replace;
 use agent_runtime::attempt::logs;
@@ -29,67 +29,67 @@ use tokio::time::{Instant, timeout_at};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
     #[error("the engine's stream broke off: {0}")]
-    Engine(#[from] Error),
+    Daemon(#[from] Error),
     #[error("cannot append to the log: {0}")]
     File(#[from] io::Error),
 }
 
 /// When the engine's first line was written, beside the log: another one later says that it has dropped some.
-const FIRST: &str = "log.first";
+const FIRST_TIMESTAMP_FILE: &str = "log.first";
 /// Which piece was copied last, beside the log.
-const LAST: &str = "log.last";
-const LOST: &str = "lines may be missing here: while no agent ran, the container engine had more to keep than it does";
+const POSITION_FILE: &str = "log.last";
+const ROTATION_NOTICE: &str = "lines may be missing here: while no agent ran, the container engine had more to keep than it does";
 /// `2026-12-21T21:22:31.000000000Z`, with which the engine begins each piece.
-const DATE_BYTES: usize = 30;
+const TIMESTAMP_BYTES: usize = 30;
 /// Written at once. A piece has 16 KiB at most.
-const MOST_PIECES: usize = 4096;
+const MAX_BATCH_CHUNKS: usize = 4096;
 /// How long a reader may wait for a line for the sake of those behind it.
-const GATHER_FOR: Duration = Duration::from_millis(50);
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// Copies up to what there is now, or with `follow` until the container ends.
 pub(crate) async fn copy(
-    engine: &Engine,
-    container: &Found,
+    daemon: &Daemon,
+    container: &ContainerInfo,
     path: &Path,
     follow: bool,
 ) -> Result<(), CopyError> {
-    let copied_bytes = logs::said_bytes(path)?.saturating_sub(container.log_base);
+    let copied_bytes = logs::output_bytes(path)?.saturating_sub(container.log_base);
     let mut file = OpenOptions::new()
         .create(true)
         .append(true)
         .open(path)
         .await?;
-    let mut copying = Copying {
+    let mut copier = LogCopier {
         log: path,
         copied_bytes,
-        copied: None,
-        last: Last::default(),
+        resume: None,
+        last: LogPosition::default(),
     };
-    let note = File::options()
+    let position_file = File::options()
         .create(true)
         .truncate(false)
         .write(true)
-        .open(path.with_file_name(LAST))?;
-    let _place = around(ENGINE, "tell the log");
+        .open(path.with_file_name(POSITION_FILE))?;
+    let _crash_point = around(DAEMON_REQUEST, "tell the log");
     let options = LogsOptionsBuilder::default()
         .stdout(true)
         .stderr(true)
         .timestamps(true)
         .follow(follow)
         .build();
-    let output = engine.client().logs(&container.id, Some(options));
+    let output = daemon.client().logs(&container.id, Some(options));
     let mut output = std::pin::pin!(output.fuse());
-    while let Some(pieces) = gathered(&mut output).await {
-        let (pieces, broken) = until_broken(pieces);
-        let fresh = copying.fresh(&pieces)?;
-        if !fresh.is_empty() {
-            file.write_all(&fresh).await?;
+    while let Some(chunks) = next_batch(&mut output).await {
+        let (chunks, stream_error) = split_at_error(chunks);
+        let new_bytes = copier.new_bytes(&chunks)?;
+        if !new_bytes.is_empty() {
+            file.write_all(&new_bytes).await?;
             // Followers read the file: what the workload said must not wait in a buffer.
             file.flush().await?;
             // An agent that dies before this copies the block twice, and never loses one.
-            note.write_all_at(copying.last.to_string().as_bytes(), 0)?;
+            position_file.write_all_at(copier.last.to_string().as_bytes(), 0)?;
         }
-        if let Some(error) = broken {
+        if let Some(error) = stream_error {
             return Err(error.into());
         }
     }
@@ -98,9 +98,9 @@ pub(crate) async fn copy(
 
 /// Copies what following may have missed of a container that has ended. That is seldom anything, and the engine takes long
 /// to tell a long log again: it is asked for the last line first.
-pub(crate) async fn complete(
-    engine: &Engine,
-    container: &Found,
+pub(crate) async fn copy_remaining(
+    daemon: &Daemon,
+    container: &ContainerInfo,
     path: &Path,
 ) -> Result<(), CopyError> {
     let options = LogsOptionsBuilder::default()
@@ -109,130 +109,139 @@ pub(crate) async fn complete(
         .timestamps(true)
         .tail("1")
         .build();
-    let output = engine.client().logs(&container.id, Some(options));
+    let output = daemon.client().logs(&container.id, Some(options));
     let mut output = std::pin::pin!(output);
     let mut is_copied = true;
-    while let Some(piece) = output.next().await {
-        let date = dated(&piece?.into_bytes()).0.parse::<Timestamp>().ok();
-        is_copied = date.is_some() && date == Last::read(path).map(|(date, _)| date);
+    while let Some(chunk) = output.next().await {
+        let timestamp = split_timestamp(&chunk?.into_bytes())
+            .0
+            .parse::<Timestamp>()
+            .ok();
+        is_copied = timestamp.is_some()
+            && timestamp == LogPosition::read(path).map(|(timestamp, _)| timestamp);
     }
     if is_copied {
         return Ok(());
     }
-    copy(engine, container, path, false).await
+    copy(daemon, container, path, false).await
 }
 
 /// The next piece, with all that come soon after it. The engine sends each line by itself.
-async fn gathered<T>(output: &mut (impl Stream<Item = T> + Unpin)) -> Option<Vec<T>> {
-    let mut pieces = vec![output.next().await?];
-    let until = Instant::now() + GATHER_FOR;
-    while pieces.len() < MOST_PIECES
-        && let Ok(Some(piece)) = timeout_at(until, output.next()).await
+async fn next_batch<T>(output: &mut (impl Stream<Item = T> + Unpin)) -> Option<Vec<T>> {
+    let mut chunks = vec![output.next().await?];
+    let until = Instant::now() + BATCH_DELAY;
+    while chunks.len() < MAX_BATCH_CHUNKS
+        && let Ok(Some(chunk)) = timeout_at(until, output.next()).await
     {
-        pieces.push(piece);
+        chunks.push(chunk);
     }
-    Some(pieces)
+    Some(chunks)
 }
 
 /// What came whole, and why nothing came after it.
-fn until_broken(pieces: Vec<Result<LogOutput, Error>>) -> (Vec<LogOutput>, Option<Error>) {
-    let mut whole = Vec::with_capacity(pieces.len());
-    for piece in pieces {
-        match piece {
-            Ok(piece) => whole.push(piece),
-            Err(error) => return (whole, Some(error)),
+fn split_at_error(chunks: Vec<Result<LogOutput, Error>>) -> (Vec<LogOutput>, Option<Error>) {
+    let mut received = Vec::with_capacity(chunks.len());
+    for chunk in chunks {
+        match chunk {
+            Ok(chunk) => received.push(chunk),
+            Err(error) => return (received, Some(error)),
         }
     }
-    (whole, None)
+    (received, None)
 }
 
 /// A container's output on its way into the log of its attempt.
-struct Copying<'a> {
+struct LogCopier<'a> {
     log: &'a Path,
     /// How much of it was there before.
     copied_bytes: u64,
-    copied: Option<Copied>,
-    last: Last,
+    resume: Option<ResumePoint>,
+    last: LogPosition,
 }
 
-impl Copying<'_> {
+impl LogCopier<'_> {
     /// All that is new in these pieces, to be written at once: a program may write a million short lines, and a write for
     /// each would take longer than it did.
-    fn fresh(&mut self, pieces: &[LogOutput]) -> io::Result<Vec<u8>> {
-        let mut fresh = Vec::new();
-        for piece in pieces {
-            let message = match piece {
+    fn new_bytes(&mut self, chunks: &[LogOutput]) -> io::Result<Vec<u8>> {
+        let mut new_bytes = Vec::new();
+        for chunk in chunks {
+            let message = match chunk {
                 LogOutput::StdOut { message }
                 | LogOutput::StdErr { message }
                 | LogOutput::Console { message } => message,
                 LogOutput::StdIn { .. } => continue,
             };
-            let (date, said) = dated(message);
-            self.last.see(date, said.len());
-            let copied = match &mut self.copied {
-                Some(copied) => copied,
+            let (timestamp, content) = split_timestamp(message);
+            self.last.advance(timestamp, content.len());
+            let resume = match &mut self.resume {
+                Some(resume) => resume,
                 None => {
-                    let copied = Copied::of(self.log, self.copied_bytes, &self.last.date)?;
-                    self.copied.insert(copied)
+                    let resume =
+                        ResumePoint::find(self.log, self.copied_bytes, &self.last.timestamp)?;
+                    self.resume.insert(resume)
                 }
             };
-            fresh.extend_from_slice(copied.rest(&self.last.date, said));
+            new_bytes.extend_from_slice(resume.rest(&self.last.timestamp, content));
         }
-        Ok(fresh)
+        Ok(new_bytes)
     }
 }
 
 /// The last piece that the engine told.
 #[derive(Debug, Default)]
-struct Last {
-    date: String,
+struct LogPosition {
+    timestamp: String,
     /// How much came with this date, for all pieces of a line have the same.
     bytes: u64,
 }
 
-impl Last {
+impl LogPosition {
     /// What an agent wrote down that copied to this log.
     fn read(log: &Path) -> Option<(Timestamp, u64)> {
-        let known = fs::read_to_string(log.with_file_name(LAST)).ok()?;
-        let (date, bytes) = known.split_once(' ')?;
-        Some((date.parse().ok()?, bytes.parse().ok()?))
+        let stored = fs::read_to_string(log.with_file_name(POSITION_FILE)).ok()?;
+        let (timestamp, bytes) = stored.split_once(' ')?;
+        Some((timestamp.parse().ok()?, bytes.parse().ok()?))
     }
 
-    fn see(&mut self, date: &str, bytes: usize) {
-        if !date.is_empty() && date != self.date {
-            date.clone_into(&mut self.date);
+    fn advance(&mut self, timestamp: &str, bytes: usize) {
+        if !timestamp.is_empty() && timestamp != self.timestamp {
+            timestamp.clone_into(&mut self.timestamp);
             self.bytes = 0;
         }
         self.bytes += bytes as u64;
     }
 }
 
-impl fmt::Display for Last {
+impl fmt::Display for LogPosition {
     /// Always as long, so that each takes the place of the one before.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{:DATE_BYTES$} {:020}", self.date, self.bytes)
+        write!(
+            formatter,
+            "{:TIMESTAMP_BYTES$} {:020}",
+            self.timestamp, self.bytes
+        )
     }
 }
 
 /// What of the engine's log is in ours.
 #[derive(Debug, PartialEq)]
-enum Copied {
+enum ResumePoint {
     /// So many bytes from its start.
     Bytes(u64),
     /// All up to a piece, of whose date there are still so many bytes to come: its start is gone.
     Until {
-        date: Timestamp,
+        timestamp: Timestamp,
         bytes: u64,
         is_found: bool,
     },
 }
 
-impl Copied {
+impl ResumePoint {
     /// `first` is the date of the engine's oldest line now.
-    fn of(log: &Path, copied_bytes: u64, first: &str) -> io::Result<Self> {
-        match fs::read_to_string(log.with_file_name(FIRST)) {
-            Ok(known) if known != first => {
-                let (date, bytes) = match Last::read(log) {
+    fn find(log: &Path, copied_bytes: u64, first: &str) -> io::Result<Self> {
+        match fs::read_to_string(log.with_file_name(FIRST_TIMESTAMP_FILE)) {
+            Ok(stored) if stored != first => {
+                let (timestamp, bytes) = match LogPosition::read(log) {
                     Some(last) => last,
                     // Copied by an agent that did not write it down: what had been said by then.
                     None => {
@@ -240,11 +249,14 @@ impl Copied {
                         (written.map_err(io::Error::other)?, 0)
                     }
                 };
-                if first.parse().is_ok_and(|first: Timestamp| first > date) {
-                    logs::note(log, LOST)?;
+                if first
+                    .parse()
+                    .is_ok_and(|first: Timestamp| first > timestamp)
+                {
+                    logs::append_notice(log, ROTATION_NOTICE)?;
                 }
                 Ok(Self::Until {
-                    date,
+                    timestamp,
                     bytes,
                     is_found: false,
                 })
@@ -252,21 +264,21 @@ impl Copied {
             Ok(_) => Ok(Self::Bytes(copied_bytes)),
             Err(_) => {
                 let folder = log.parent().unwrap_or(Path::new("."));
-                replace(folder, FIRST, first.as_bytes())?;
+                replace(folder, FIRST_TIMESTAMP_FILE, first.as_bytes())?;
                 Ok(Self::Bytes(copied_bytes))
             }
         }
     }
 
     /// What of a piece is not in ours yet.
-    fn rest<'a>(&mut self, date: &str, piece: &'a [u8]) -> &'a [u8] {
+    fn rest<'a>(&mut self, timestamp: &str, chunk: &'a [u8]) -> &'a [u8] {
         let left = match self {
             Self::Bytes(bytes) => bytes,
             Self::Until {
-                date: last,
+                timestamp: last,
                 bytes,
                 is_found,
-            } => match date.parse::<Timestamp>() {
+            } => match timestamp.parse::<Timestamp>() {
                 Ok(at) if at == *last => {
                     *is_found = true;
                     bytes
@@ -275,24 +287,27 @@ impl Copied {
                 // Whatever follows that piece is new, also with an earlier date.
                 _ => {
                     *self = Self::Bytes(0);
-                    return piece;
+                    return chunk;
                 }
             },
         };
-        let skipped = usize::try_from(*left).map_or(piece.len(), |left| left.min(piece.len()));
+        let skipped = usize::try_from(*left).map_or(chunk.len(), |left| left.min(chunk.len()));
         *left -= skipped as u64;
-        &piece[skipped..]
+        &chunk[skipped..]
     }
 }
 
 /// A piece with the date that the engine gave it; the later pieces of a long line may have none.
-fn dated(message: &[u8]) -> (&str, &[u8]) {
-    let date = message
-        .get(..DATE_BYTES)
-        .and_then(|date| str::from_utf8(date).ok());
-    let is_date = |date: &&str| date.ends_with('Z') && date.parse::<Timestamp>().is_ok();
-    match date.filter(is_date) {
-        Some(date) if message.get(DATE_BYTES) == Some(&b' ') => (date, &message[DATE_BYTES + 1..]),
+fn split_timestamp(message: &[u8]) -> (&str, &[u8]) {
+    let timestamp = message
+        .get(..TIMESTAMP_BYTES)
+        .and_then(|timestamp| str::from_utf8(timestamp).ok());
+    let is_timestamp =
+        |timestamp: &&str| timestamp.ends_with('Z') && timestamp.parse::<Timestamp>().is_ok();
+    match timestamp.filter(is_timestamp) {
+        Some(timestamp) if message.get(TIMESTAMP_BYTES) == Some(&b' ') => {
+            (timestamp, &message[TIMESTAMP_BYTES + 1..])
+        }
         _ => ("", message),
     }
 }
@@ -304,72 +319,78 @@ mod tests {
     const EARLY: &str = "2026-12-21T21:22:31.000000001Z";
 
     #[tokio::test]
-    async fn lines_that_come_one_by_one_are_gathered() {
+    async fn batches_lines_that_arrive_separately() {
         // None is there when the one before it has come.
         let later = |line: u32| async move {
             tokio::task::yield_now().await;
             line
         };
         let mut output = Box::pin(futures::stream::iter(0..3).then(later)).fuse();
-        let gathered_first = gathered(&mut output).await;
-        assert_eq!(gathered_first, Some((0..3).collect()));
-        assert_eq!(gathered(&mut output).await, None);
+        let first_batch = next_batch(&mut output).await;
+        assert_eq!(first_batch, Some((0..3).collect()));
+        assert_eq!(next_batch(&mut output).await, None);
         // Nobody waits for a line that may never come.
         let silent = futures::stream::iter([1]).chain(futures::stream::pending());
-        assert_eq!(gathered(&mut silent.fuse()).await, Some(vec![1]));
+        assert_eq!(next_batch(&mut silent.fuse()).await, Some(vec![1]));
     }
 
     #[test]
-    fn pieces_that_are_there_together_are_written_together() {
+    fn batched_chunks_are_written_together() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
-        let mut copying = Copying {
+        let mut copier = LogCopier {
             log: &log,
             copied_bytes: 4,
-            copied: None,
-            last: Last::default(),
+            resume: None,
+            last: LogPosition::default(),
         };
-        let pieces = ["one\n", "two\n", "three"].map(|said| LogOutput::StdOut {
-            message: format!("{EARLY} {said}").into(),
+        let chunks = ["one\n", "two\n", "three"].map(|content| LogOutput::StdOut {
+            message: format!("{EARLY} {content}").into(),
         });
-        assert_eq!(copying.fresh(&pieces).unwrap(), b"two\nthree");
-        assert_eq!(copying.last.to_string(), format!("{EARLY} {:020}", 13));
+        assert_eq!(copier.new_bytes(&chunks).unwrap(), b"two\nthree");
+        assert_eq!(copier.last.to_string(), format!("{EARLY} {:020}", 13));
     }
 
     #[test]
-    fn copying_goes_on_within_a_piece_that_was_torn() {
-        let mut copied = Copied::Bytes(7);
-        assert_eq!(copied.rest(EARLY, b"first"), b"");
-        assert_eq!(copied.rest(EARLY, b"second"), b"cond");
-        assert_eq!(copied.rest(EARLY, b"third"), b"third");
+    fn resumes_within_partially_copied_chunk() {
+        let mut resume = ResumePoint::Bytes(7);
+        assert_eq!(resume.rest(EARLY, b"first"), b"");
+        assert_eq!(resume.rest(EARLY, b"second"), b"cond");
+        assert_eq!(resume.rest(EARLY, b"third"), b"third");
     }
 
     #[test]
-    fn where_the_engine_has_dropped_its_first_lines_copying_goes_on_behind_the_last_copied() {
+    fn resumes_after_last_copied_chunk_when_log_is_rotated() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
         fs::write(&log, "copied").unwrap();
-        assert_eq!(Copied::of(&log, 6, EARLY).unwrap(), Copied::Bytes(6));
-        assert_eq!(Copied::of(&log, 6, EARLY).unwrap(), Copied::Bytes(6));
+        assert_eq!(
+            ResumePoint::find(&log, 6, EARLY).unwrap(),
+            ResumePoint::Bytes(6)
+        );
+        assert_eq!(
+            ResumePoint::find(&log, 6, EARLY).unwrap(),
+            ResumePoint::Bytes(6)
+        );
         let [second, third, fourth] =
             [2, 3, 4].map(|second| format!("2026-12-21T21:22:3{second}.000000000Z"));
-        let mut last = Last::default();
-        last.see(&second, 6);
-        last.see(&third, 3);
-        last.see("", 3);
-        fs::write(log.with_file_name(LAST), last.to_string()).unwrap();
+        let mut last = LogPosition::default();
+        last.advance(&second, 6);
+        last.advance(&third, 3);
+        last.advance("", 3);
+        fs::write(log.with_file_name(POSITION_FILE), last.to_string()).unwrap();
 
-        let mut copied = Copied::of(&log, 6, &second).unwrap();
-        assert_eq!(copied.rest(&second, b"earlier"), b"");
-        assert_eq!(copied.rest(&third, b"cop"), b"");
-        assert_eq!(copied.rest(&third, b"ied, and more"), b", and more");
+        let mut resume = ResumePoint::find(&log, 6, &second).unwrap();
+        assert_eq!(resume.rest(&second, b"earlier"), b"");
+        assert_eq!(resume.rest(&third, b"cop"), b"");
+        assert_eq!(resume.rest(&third, b"ied, and more"), b", and more");
         // All of it was said before our file was written, and nothing of it is there: the agent was behind.
-        assert_eq!(copied.rest(&second, b"other stream"), b"other stream");
-        assert_eq!(copied.rest(&fourth, b"new"), b"new");
+        assert_eq!(resume.rest(&second, b"other stream"), b"other stream");
+        assert_eq!(resume.rest(&fourth, b"new"), b"new");
         assert_eq!(fs::read_to_string(&log).unwrap(), "copied");
         // All that is left is newer than what was copied.
-        let mut copied = Copied::of(&log, 6, &fourth).unwrap();
-        assert_eq!(copied.rest(&fourth, b"new"), b"new");
+        let mut resume = ResumePoint::find(&log, 6, &fourth).unwrap();
+        assert_eq!(resume.rest(&fourth, b"new"), b"new");
         assert!(
             fs::read_to_string(&log)
                 .unwrap()
@@ -378,16 +399,22 @@ mod tests {
     }
 
     #[test]
-    fn a_date_is_told_from_what_the_workload_says() {
+    fn splits_timestamp_from_workload_output() {
         let message = format!("{EARLY} {EARLY} step 1\n");
-        let said = format!("{EARLY} step 1\n");
-        assert_eq!(dated(message.as_bytes()), (EARLY, said.as_bytes()));
+        let content = format!("{EARLY} step 1\n");
+        assert_eq!(
+            split_timestamp(message.as_bytes()),
+            (EARLY, content.as_bytes())
+        );
         for undated in [
             "",
             "step 1\n",
             "and this is the rest of quite a long line Z \n",
         ] {
-            assert_eq!(dated(undated.as_bytes()), ("", undated.as_bytes()));
+            assert_eq!(
+                split_timestamp(undated.as_bytes()),
+                ("", undated.as_bytes())
+            );
         }
     }
 }

@@ -4,14 +4,14 @@
 //! privileges, the engine's own filter of system calls, a bound on processes, its own folders and the granted
 //! devices. All else that it sees it cannot change.
 
-use crate::daemon::capabilities::Ability;
-use crate::labels::Place;
+use crate::daemon::capabilities::Capabilities;
+use crate::labels::Owner;
 use crate::network::gang::GangNetwork;
 use agent_core::{Assignment, GrantedDevice};
 use agent_runtime::attempt::{Attempt, LaunchFailure, secrets, storage_failure};
 use agent_runtime::binds::Bind;
-use agent_runtime::mps::container::begin;
-use agent_runtime::{NodeContext, Places, api, command, gpus};
+use agent_runtime::mps::container::wrap_command;
+use agent_runtime::{NodeContext, WorkloadLayout, api, command, gpus};
 use bollard::models::{
     ContainerCreateBody, DeviceMapping, DeviceRequest, HealthConfig, HostConfig,
     HostConfigCgroupnsModeEnum, HostConfigLogConfig, Mount, MountBindOptions, MountType,
@@ -27,7 +27,7 @@ use std::path::{Component, Path, PathBuf};
 const SIGNAL_ALL: &str = "TINI_KILL_PROCESS_GROUP";
 /// By which images get more of a node than its GPUs from NVIDIA's runtime and its hook: adapters, switches, and devices that
 /// reach the memory of others.
-const ASKED_OF_NVIDIA: [&str; 7] = [
+const BLOCKED_NVIDIA_VARIABLES: [&str; 7] = [
     "NVIDIA_GDRCOPY",
     "NVIDIA_GDS",
     "NVIDIA_IMEX_CHANNELS",
@@ -45,21 +45,21 @@ const SERVE: &str = "/platform/serve";
 const HOME: &str = "/platform/home";
 const API: &str = "/platform/api";
 /// As engines name the first link of a container's own network.
-const LINK: &str = "eth0";
+const CONTAINER_INTERFACE: &str = "eth0";
 /// Where container engines put secrets, too.
 const SECRETS: &str = "/run/secrets";
 /// On the node's disk and not in memory: training unpacks there what it reads.
 const TEMPORARY: &str = "/tmp";
 /// Minor versions of Python 3 that images may have.
-const PYTHONS: std::ops::Range<u32> = 9..20;
+const PYTHON_MINOR_VERSIONS: std::ops::Range<u32> = 9..20;
 /// What programs write there are locks and sockets.
-const IN_MEMORY: [(&str, &str); 2] = [
+const TMPFS_MOUNTS: [(&str, &str); 2] = [
     ("/run", "rw,nosuid,nodev,size=16m,mode=1777"),
     ("/var/tmp", "rw,nosuid,nodev,size=64m,mode=1777"),
 ];
 
 /// By the socket, as the agent asks. `-c` of any Python.
-const ASK_WHETHER_READY: &str = "import os, socket
+const READINESS_SCRIPT: &str = "import os, socket
 asked = socket.socket(socket.AF_UNIX)
 asked.connect(os.environ['PLATFORM_SERVE_SOCKET'])
 asked.sendall(b'GET /v2/health/ready HTTP/1.0\\r\\n\\r\\n')
@@ -67,7 +67,7 @@ raise SystemExit(b' 200 ' not in asked.recv(64))";
 
 /// Far above what training needs with all its loaders and threads, far below what a fork bomb needs to
 /// take the node.
-pub(crate) const LIMIT_PROCESSES: i64 = 16_384;
+pub(crate) const MAX_PROCESSES: i64 = 16_384;
 pub(crate) const BRIDGE: &str = "bridge";
 /// Exceptions that a tenant may have from what containers are held to.
 const WRITABLE_ROOT: &str = "writable-root";
@@ -75,31 +75,31 @@ const HOST_NETWORK: &str = "host-network";
 const MANY_PROCESSES: &str = "many-processes";
 const INFINIBAND: &str = "infiniband";
 /// Where the kernel has the devices by which programs reach such adapters themselves.
-const ADAPTERS: &str = "/dev/infiniband";
+const INFINIBAND_DEVICES: &str = "/dev/infiniband";
 /// The engine accepts no less.
-const LEAST_MEMORY_MIB: u64 = 6;
+const MIN_MEMORY_MIB: u64 = 6;
 
 /// Where the command starts, within the package; refused when it leaves it or is not there.
 pub(crate) fn working_folder(attempt: &Attempt) -> Result<PathBuf, LaunchFailure> {
-    let asked = Path::new(&attempt.assignment.workload.working_folder);
-    let stays = asked
+    let requested = Path::new(&attempt.assignment.workload.working_folder);
+    let is_inside = requested
         .components()
         .all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
-    if !stays {
+    if !is_inside {
         return Err(LaunchFailure::user(format!(
-            "working folder {asked:?} leaves the package; name a folder within it"
+            "working folder {requested:?} leaves the package; name a folder within it"
         )));
     }
-    if !attempt.work().join(asked).is_dir() {
+    if !attempt.work().join(requested).is_dir() {
         return Err(LaunchFailure::user(format!(
-            "working folder {asked:?} is not in the package"
+            "working folder {requested:?} is not in the package"
         )));
     }
-    Ok(Path::new(WORK).join(asked))
+    Ok(Path::new(WORK).join(requested))
 }
 
 /// Gives the container of a pipeline its token. Other containers get none.
-pub(crate) fn introduce_pipeline(
+pub(crate) fn write_pipeline_credentials(
     attempt: &Attempt,
     context: &NodeContext,
 ) -> Result<(), LaunchFailure> {
@@ -112,7 +112,7 @@ pub(crate) fn introduce_pipeline(
     };
     let coordinators = &*context.api.as_ref().ok_or_else(no_socket)?.coordinators;
     let socket = Path::new(API).join(api::SOCKET);
-    api::introduce(
+    api::write_client_config(
         coordinators,
         &attempt.folder,
         &workload.token,
@@ -123,19 +123,19 @@ pub(crate) fn introduce_pipeline(
 
 /// What [`loader::library_path`] answers.
 pub(crate) fn library_path<'a>(
-    whose: &str,
+    origin: &str,
     variables: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<Option<String>, LaunchFailure> {
-    loader::library_path(whose, variables).map_err(LaunchFailure::user)
+    loader::library_path(origin, variables).map_err(LaunchFailure::user)
 }
 
 /// The whole request.
 pub(crate) fn container(
     attempt: &Attempt,
-    prepared: Prepared,
+    prepared: PreparedImage,
     context: &NodeContext,
-    place: &Place,
-    ability: &Ability,
+    owner: &Owner,
+    capabilities: &Capabilities,
     log_base: u64,
 ) -> Result<ContainerCreateBody, LaunchFailure> {
     let assignment = &attempt.assignment;
@@ -150,22 +150,22 @@ pub(crate) fn container(
         .api
         .as_ref()
         .map(|socket| socket.coordinators.urls());
-    let places = Places {
+    let places = WorkloadLayout {
         work: Path::new(WORK),
         spool: Path::new(SPOOL),
         sdk: Path::new(SDK),
         socket: inside.as_deref(),
         secrets: (!workload.secrets.is_empty()).then_some(Path::new(SECRETS)),
-        link: match gang_network {
-            Some(_) => Some(LINK),
-            None => context.link.as_deref(),
+        interface: match gang_network {
+            Some(_) => Some(CONTAINER_INTERFACE),
+            None => context.interface.as_deref(),
         },
         master: master.as_deref(),
         coordinators: &coordinators.unwrap_or_default(),
     };
     let mut environment = context.environment(attempt, places, &prepared.variables);
     let real = real_devices(assignment);
-    environment.extend(told_to_nvidia(&real));
+    environment.extend(nvidia_variables(&real));
     if workload.launch.pipeline.is_some() {
         environment.insert("PLATFORM_HOME".to_owned(), HOME.to_owned());
     }
@@ -173,11 +173,11 @@ pub(crate) fn container(
         environment.insert(LIBRARY_PATH.to_owned(), library_path);
     }
     // The SDK stands there already, and what the run sets itself takes the place of what its image sets.
-    let of_image = prepared
+    let image_path = prepared
         .variables
         .get(PYTHON_PATH)
         .filter(|folders| !folders.is_empty());
-    if let Some(folders) = of_image.filter(|_| !workload.environment.contains_key(PYTHON_PATH)) {
+    if let Some(folders) = image_path.filter(|_| !workload.environment.contains_key(PYTHON_PATH)) {
         let all = environment.entry(PYTHON_PATH.to_owned()).or_default();
         *all = format!("{all}:{folders}");
     }
@@ -186,14 +186,14 @@ pub(crate) fn container(
         .first()
         .filter(|_| workload.serves)
         .cloned();
-    let command = command::patient(workload);
+    let command = command::with_signal_traps(workload);
     if matches!(command, Cow::Owned(_)) {
         environment.insert(SIGNAL_ALL.to_owned(), "1".to_owned());
     }
     let command = command.into_owned();
-    let command = begin(attempt, TEMPORARY, command, &mut environment);
-    let name = place.name(assignment.key);
-    let mut host_config = host_config(attempt, context, ability);
+    let command = wrap_command(attempt, TEMPORARY, command, &mut environment);
+    let name = owner.container_name(assignment.key);
+    let mut host_config = host_config(attempt, context, capabilities);
     if gang_network.is_some() {
         host_config.network_mode = Some(name.clone());
     }
@@ -227,8 +227,8 @@ pub(crate) fn container(
             user.as_raw(),
             rustix::process::getegid().as_raw()
         )),
-        labels: Some(place.labels(assignment, log_base)),
-        healthcheck: Some(health(python.as_deref())),
+        labels: Some(owner.labels(assignment, log_base)),
+        healthcheck: Some(health_check(python.as_deref())),
         // By which an engine tells it to end, whatever its image would like.
         stop_signal: Some("SIGTERM".to_owned()),
         host_config: Some(host_config),
@@ -240,7 +240,7 @@ pub(crate) fn container(
 /// Makes the folders in which pip installs what a run asks it for, as nothing else of a container can be written to. Python
 /// looks for its own when it starts: made later, it would be seen by the run's next program alone.
 pub(crate) fn make_user_packages(home: &Path) -> std::io::Result<()> {
-    for minor in PYTHONS {
+    for minor in PYTHON_MINOR_VERSIONS {
         let packages = format!(".local/lib/python3.{minor}/site-packages");
         std::fs::create_dir_all(home.join(packages))?;
     }
@@ -249,20 +249,22 @@ pub(crate) fn make_user_packages(home: &Path) -> std::io::Result<()> {
 
 /// Images made for GPUs ask for all of them in their variables, and an engine whose default runtime is NVIDIA's obeys.
 /// These are the last word.
-pub(crate) fn told_to_nvidia(devices: &[(String, u32)]) -> impl Iterator<Item = (String, String)> {
+pub(crate) fn nvidia_variables(
+    devices: &[(String, u32)],
+) -> impl Iterator<Item = (String, String)> {
     let ids: Vec<&str> = devices.iter().map(|(id, _)| id.as_str()).collect();
     let visible = match ids.as_slice() {
         [] => "void".to_owned(),
         ids => ids.join(","),
     };
     let visible = ("NVIDIA_VISIBLE_DEVICES".to_owned(), visible);
-    let refused = ASKED_OF_NVIDIA.map(|name| (name.to_owned(), String::new()));
-    refused.into_iter().chain([visible])
+    let blocked = BLOCKED_NVIDIA_VARIABLES.map(|name| (name.to_owned(), String::new()));
+    blocked.into_iter().chain([visible])
 }
 
 /// For whoever looks at the node with the engine's own tools; the platform asks the socket itself. What an image
 /// checks by itself is about its own command, which does not run here. `python` is what a workload that serves is run by.
-pub(crate) fn health(python: Option<&str>) -> HealthConfig {
+pub(crate) fn health_check(python: Option<&str>) -> HealthConfig {
     let Some(python) = python else {
         return HealthConfig {
             test: Some(vec!["NONE".to_owned()]),
@@ -272,7 +274,7 @@ pub(crate) fn health(python: Option<&str>) -> HealthConfig {
     let nanoseconds = |seconds: i64| Some(seconds * 1_000_000_000);
     HealthConfig {
         test: Some(
-            ["CMD", python, "-c", ASK_WHETHER_READY]
+            ["CMD", python, "-c", READINESS_SCRIPT]
                 .map(str::to_owned)
                 .into(),
         ),
@@ -284,14 +286,14 @@ pub(crate) fn health(python: Option<&str>) -> HealthConfig {
 }
 
 /// What every container is held to, whoever says what runs in it.
-pub(crate) fn held(limits: Limits, ability: &Ability) -> HostConfig {
+pub(crate) fn sandbox_config(limits: Limits, capabilities: &Capabilities) -> HostConfig {
     let memory_bytes = memory_bytes(limits.memory_mib);
     HostConfig {
-        nano_cpus: nano_cpus(limits.cpu_milli, ability),
+        nano_cpus: nano_cpus(limits.cpu_milli, capabilities),
         memory: memory_bytes,
         // The same amount: no swap beside it.
         memory_swap: memory_bytes,
-        pids_limit: Some(LIMIT_PROCESSES),
+        pids_limit: Some(MAX_PROCESSES),
         cap_drop: Some(vec!["ALL".to_owned()]),
         security_opt: Some(vec!["no-new-privileges".to_owned()]),
         ipc_mode: Some("private".to_owned()),
@@ -313,9 +315,13 @@ pub(crate) fn held(limits: Limits, ability: &Ability) -> HostConfig {
     }
 }
 
-fn host_config(attempt: &Attempt, context: &NodeContext, ability: &Ability) -> HostConfig {
+fn host_config(
+    attempt: &Attempt,
+    context: &NodeContext,
+    capabilities: &Capabilities,
+) -> HostConfig {
     let assignment = &attempt.assignment;
-    let limits = Limits::of(assignment, context.devices, ability);
+    let limits = Limits::of(assignment, context.devices, capabilities);
     let mut mounts = vec![
         bind(&attempt.work(), WORK, false),
         bind(&attempt.spool(), SPOOL, false),
@@ -333,19 +339,19 @@ fn host_config(attempt: &Attempt, context: &NodeContext, ability: &Ability) -> H
         mounts.push(bind(&attempt.folder.join(api::HOME), HOME, true));
         mounts.push(bind(&socket.folder, API, true));
     }
-    mounts.extend(context.binds.shown.iter().map(mount));
-    let adapters = match has(assignment, INFINIBAND) {
-        true => adapters(ADAPTERS),
+    mounts.extend(context.binds.mounts.iter().map(mount));
+    let adapters = match has_exception(assignment, INFINIBAND) {
+        true => adapters(INFINIBAND_DEVICES),
         false => Vec::new(),
     };
-    let request = device_request(&real_devices(assignment), &ability.cdi_devices);
+    let request = device_request(&real_devices(assignment), &capabilities.cdi_devices);
     // What a hook lets a container use is forgotten when systemd is told of new units, unless the engine knows of it.
     let nodes = match &request {
-        Some(request) if request.driver.is_none() => gpus::nodes(&real_devices(assignment)),
+        Some(request) if request.driver.is_none() => gpus::device_files(&real_devices(assignment)),
         _ => Vec::new(),
     };
     let nodes = nodes.into_iter().map(device_mapping);
-    let held = held(limits, ability);
+    let sandbox = sandbox_config(limits, capabilities);
     HostConfig {
         mounts: Some(mounts),
         device_requests: request.map(|request| vec![request]),
@@ -355,18 +361,20 @@ fn host_config(attempt: &Attempt, context: &NodeContext, ability: &Ability) -> H
         // Data loaders pass tensors through it, and the engine's default of 64 MiB is never enough. What is stored there
         // counts against the memory limit.
         shm_size: memory_bytes(assignment.workload.launch.shm_size_mib.unwrap_or(0))
-            .or(held.memory),
-        pids_limit: held.pids_limit.filter(|_| !has(assignment, MANY_PROCESSES)),
-        readonly_rootfs: Some(!has(assignment, WRITABLE_ROOT)),
+            .or(sandbox.memory),
+        pids_limit: sandbox
+            .pids_limit
+            .filter(|_| !has_exception(assignment, MANY_PROCESSES)),
+        readonly_rootfs: Some(!has_exception(assignment, WRITABLE_ROOT)),
         tmpfs: Some(
-            IN_MEMORY
+            TMPFS_MOUNTS
                 .map(|(folder, options)| (folder.to_owned(), options.to_owned()))
                 .into(),
         ),
         // Without one the workload would be process 1, which ignores SIGTERM and reaps no orphans.
         init: Some(true),
-        network_mode: Some(network(assignment, ability).to_owned()),
-        ..held
+        network_mode: Some(network(assignment, capabilities).to_owned()),
+        ..sandbox
     }
 }
 
@@ -374,8 +382,8 @@ fn host_config(attempt: &Attempt, context: &NodeContext, ability: &Ability) -> H
 /// them, and folders of links.
 fn adapters(folder: &str) -> Vec<DeviceMapping> {
     let devices = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let is_for_all = |name: &str| name.starts_with("uverbs") || name == "rdma_cm";
-    let devices = devices.filter(|entry| entry.file_name().to_str().is_some_and(is_for_all));
+    let is_user_device = |name: &str| name.starts_with("uverbs") || name == "rdma_cm";
+    let devices = devices.filter(|entry| entry.file_name().to_str().is_some_and(is_user_device));
     let paths = devices.map(|entry| entry.path().display().to_string());
     paths.map(device_mapping).collect()
 }
@@ -430,30 +438,33 @@ fn bind(source: &Path, target: &str, read_only: bool) -> Mount {
 }
 
 /// Whether its tenant has this exception.
-fn has(assignment: &Assignment, exception: &str) -> bool {
+fn has_exception(assignment: &Assignment, exception: &str) -> bool {
     let exceptions = &assignment.workload.exceptions;
     exceptions.iter().any(|one| one == exception)
 }
 
 /// Whether it shares the engine's bridge with other containers.
-pub(crate) fn is_on_bridge(assignment: &Assignment, ability: &Ability) -> bool {
-    GangNetwork::of(assignment).is_none() && network(assignment, ability) == BRIDGE
+pub(crate) fn is_on_bridge(assignment: &Assignment, capabilities: &Capabilities) -> bool {
+    GangNetwork::of(assignment).is_none() && network(assignment, capabilities) == BRIDGE
 }
 
 /// A gang's members speak on ports that no one published; they share the node's network where they have none of their
 /// own.
-fn network(assignment: &Assignment, ability: &Ability) -> &'static str {
+fn network(assignment: &Assignment, capabilities: &Capabilities) -> &'static str {
     match assignment.member_count {
-        0 | 1 => network_alone(assignment, ability),
+        0 | 1 => single_node_network(assignment, capabilities),
         _ => "host",
     }
 }
 
 /// Whoever is alone has the node's by an exception only, also where the engine has no bridge.
-pub(crate) fn network_alone(assignment: &Assignment, ability: &Ability) -> &'static str {
-    if has(assignment, HOST_NETWORK) {
+pub(crate) fn single_node_network(
+    assignment: &Assignment,
+    capabilities: &Capabilities,
+) -> &'static str {
+    if has_exception(assignment, HOST_NETWORK) {
         "host"
-    } else if ability.bridge.is_none() {
+    } else if capabilities.bridge.is_none() {
         "none"
     } else {
         BRIDGE
@@ -470,33 +481,36 @@ pub(crate) struct Limits {
 impl Limits {
     /// What was asked for, or else the part of the node that its devices are of the node's, and at least what belongs
     /// to one. An eighth of the memory stays with the node itself.
-    pub(crate) fn of(assignment: &Assignment, devices: u32, ability: &Ability) -> Self {
+    pub(crate) fn of(assignment: &Assignment, devices: u32, capabilities: &Capabilities) -> Self {
         let device = u64::from(GrantedDevice::WHOLE_MILLI);
-        let whole = u64::from(devices) * device;
+        let total = u64::from(devices) * device;
         let granted = assignment.devices.iter().filter(|device| !device.simulated);
         let granted: u64 = granted.map(|device| u64::from(device.share_milli)).sum();
-        let part = granted.clamp(device.min(whole), whole);
-        let of_node = |amount: u64| match whole {
+        let part = granted.clamp(device.min(total), total);
+        let node_share = |amount: u64| match total {
             0 => amount,
-            whole => amount * part / whole,
+            total => amount * part / total,
         };
-        let or_else = |asked: u64, part: u64| if asked > 0 { asked } else { part };
+        let or_else = |requested: u64, part: u64| if requested > 0 { requested } else { part };
         Self {
-            memory_mib: or_else(assignment.memory_mib, of_node(ability.memory_mib / 8 * 7)),
-            cpu_milli: or_else(assignment.cpu_milli, of_node(ability.cpu_milli)),
+            memory_mib: or_else(
+                assignment.memory_mib,
+                node_share(capabilities.memory_mib / 8 * 7),
+            ),
+            cpu_milli: or_else(assignment.cpu_milli, node_share(capabilities.cpu_milli)),
         }
     }
 }
 
 fn memory_bytes(memory_mib: u64) -> Option<i64> {
-    let mib = i64::try_from(memory_mib.max(LEAST_MEMORY_MIB)).ok()?;
+    let mib = i64::try_from(memory_mib.max(MIN_MEMORY_MIB)).ok()?;
     (memory_mib > 0).then(|| mib.saturating_mul(1 << 20))
 }
 
 /// The engine refuses more processors than the machine has, and any limit where it can hold nobody to it.
-fn nano_cpus(cpu_milli: u64, ability: &Ability) -> Option<i64> {
-    let milli = match ability.cpu_milli {
-        _ if ability.lacks.processors => 0,
+fn nano_cpus(cpu_milli: u64, capabilities: &Capabilities) -> Option<i64> {
+    let milli = match capabilities.cpu_milli {
+        _ if capabilities.unsupported.cpu => 0,
         0 => cpu_milli,
         machine => cpu_milli.min(machine),
     };
@@ -548,61 +562,61 @@ fn device_request(
 }
 
 /// Behind a limit that there is none of.
-const BY_KERNEL: &str = ", for this node's kernel lets the engine set none";
+const UNSUPPORTED_SUFFIX: &str = ", for this node's kernel lets the engine set none";
 
 /// What is enforced for this assignment, and what that does not cover.
 pub(crate) fn enforcement(
     assignment: &Assignment,
     context: &NodeContext,
-    ability: &Ability,
+    capabilities: &Capabilities,
 ) -> String {
-    let limits = Limits::of(assignment, context.devices, ability);
-    let whose = |asked: u64| {
-        if asked > 0 {
+    let limits = Limits::of(assignment, context.devices, capabilities);
+    let origin = |requested: u64| {
+        if requested > 0 {
             ""
         } else {
             ", its part of the node's"
         }
     };
-    let mut words = vec!["container".to_owned()];
+    let mut parts = vec!["container".to_owned()];
     if real_devices(assignment).is_empty() {
-        words.push(if assignment.devices.is_empty() {
+        parts.push(if assignment.devices.is_empty() {
             "no device is visible".to_owned()
         } else {
             "simulated devices, nothing to enforce".to_owned()
         });
     } else {
-        words.push("only the granted devices are visible".to_owned());
+        parts.push("only the granted devices are visible".to_owned());
     }
-    words.push(match limits.memory_mib {
-        _ if ability.lacks.memory => format!("no memory limit{BY_KERNEL}"),
+    parts.push(match limits.memory_mib {
+        _ if capabilities.unsupported.memory => format!("no memory limit{UNSUPPORTED_SUFFIX}"),
         0 => "no memory limit".to_owned(),
         limit => {
-            let whose = whose(assignment.memory_mib);
-            format!("memory limit {limit} MiB by cgroup{whose}")
+            let origin = origin(assignment.memory_mib);
+            format!("memory limit {limit} MiB by cgroup{origin}")
         }
     });
-    words.push(match limits.cpu_milli {
-        _ if ability.lacks.processors => format!("no cpu limit{BY_KERNEL}"),
+    parts.push(match limits.cpu_milli {
+        _ if capabilities.unsupported.cpu => format!("no cpu limit{UNSUPPORTED_SUFFIX}"),
         0 => "no cpu limit".to_owned(),
         limit => {
-            let whose = whose(assignment.cpu_milli);
+            let origin = origin(assignment.cpu_milli);
             format!(
-                "cpu limit {}.{:03} by cgroup{whose}",
+                "cpu limit {}.{:03} by cgroup{origin}",
                 limit / 1_000,
                 limit % 1_000
             )
         }
     });
-    if ability.lacks.processes {
-        words.push(format!("no limit of processes{BY_KERNEL}"));
+    if capabilities.unsupported.processes {
+        parts.push(format!("no limit of processes{UNSUPPORTED_SUFFIX}"));
     }
     if GangNetwork::of(assignment).is_some() {
-        words.push("its gang has a network of its own".to_owned());
+        parts.push("its gang has a network of its own".to_owned());
     } else {
-        match network(assignment, ability) {
-            "host" => words.push("the node's network is shared".to_owned()),
-            "none" => words.push(
+        match network(assignment, capabilities) {
+            "host" => parts.push("the node's network is shared".to_owned()),
+            "none" => parts.push(
                 "no network, for this node's engine has no bridge (to share the node's: platform tenants allow TENANT \
                  host-network --reason TEXT)"
                     .to_owned(),
@@ -610,21 +624,21 @@ pub(crate) fn enforcement(
             _ => {}
         }
     }
-    if !context.binds.shown.is_empty() {
-        let binds: Vec<String> = context.binds.shown.iter().map(Bind::to_string).collect();
-        words.push(format!("folders of the node: {}", binds.join(", ")));
+    if !context.binds.mounts.is_empty() {
+        let binds: Vec<String> = context.binds.mounts.iter().map(Bind::to_string).collect();
+        parts.push(format!("folders of the node: {}", binds.join(", ")));
     }
-    words.push("disk use is not limited".to_owned());
+    parts.push("disk use is not limited".to_owned());
     if !assignment.workload.exceptions.is_empty() {
         let exceptions = assignment.workload.exceptions.join(", ");
-        words.push(format!("exceptions of its tenant: {exceptions}"));
+        parts.push(format!("exceptions of its tenant: {exceptions}"));
     }
-    words.join("; ")
+    parts.join("; ")
 }
 
 /// What a container is made from.
 #[derive(Debug, Clone)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedImage {
     pub(crate) image: String,
     /// Where it looks for libraries, if that is said anywhere.
     pub(crate) library_path: Option<String>,
@@ -635,11 +649,11 @@ pub(crate) struct Prepared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daemon::capabilities::Lacks;
+    use crate::daemon::capabilities::UnsupportedLimits;
     use agent_core::{Intent, Key, Workload};
 
     #[test]
-    fn devices_are_asked_for_by_cdi_only_where_the_engine_knows_each_uuid() {
+    fn uses_cdi_only_if_daemon_knows_every_uuid() {
         let devices = [("GPU-a".to_owned(), 0), ("GPU-b".to_owned(), 1)];
         let both: BTreeSet<String> = ["nvidia.com/gpu=GPU-a", "nvidia.com/gpu=GPU-b"]
             .map(str::to_owned)
@@ -658,15 +672,15 @@ mod tests {
     }
 
     #[test]
-    fn every_adapter_of_the_node_is_at_its_own_place_in_a_container_that_may_have_them() {
+    fn maps_user_space_infiniband_devices_at_same_path() {
         let folder = tempfile::tempdir().unwrap();
         for name in ["uverbs0", "umad0", "by-path"] {
             std::fs::write(folder.path().join(name), "").unwrap();
         }
-        let place = folder.path().join("uverbs0").display().to_string();
+        let path = folder.path().join("uverbs0").display().to_string();
         let expected = DeviceMapping {
-            path_on_host: Some(place.clone()),
-            path_in_container: Some(place),
+            path_on_host: Some(path.clone()),
+            path_in_container: Some(path),
             cgroup_permissions: Some("rw".to_owned()),
         };
         assert_eq!(adapters(&folder.path().display().to_string()), [expected]);
@@ -674,21 +688,21 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_left_out_when_not_asked_for_and_never_above_the_machine() {
+    fn limits_are_optional_and_clamped_to_node_capacity() {
         assert_eq!(memory_bytes(0), None);
         assert_eq!(memory_bytes(1), Some(6 << 20));
         assert_eq!(memory_bytes(64), Some(64 << 20));
-        let nano_cpus = |asked_milli, cpu_milli, processors| {
-            let lacks = Lacks {
-                processors,
-                ..Lacks::default()
+        let nano_cpus = |requested_milli, cpu_milli, processors| {
+            let unsupported = UnsupportedLimits {
+                cpu: processors,
+                ..UnsupportedLimits::default()
             };
-            let ability = Ability {
+            let capabilities = Capabilities {
                 cpu_milli,
-                lacks,
-                ..Ability::default()
+                unsupported,
+                ..Capabilities::default()
             };
-            nano_cpus(asked_milli, &ability)
+            nano_cpus(requested_milli, &capabilities)
         };
         assert_eq!(nano_cpus(0, 2_000, false), None);
         assert_eq!(nano_cpus(500, 2_000, false), Some(500_000_000));
@@ -699,11 +713,11 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_no_limits_gets_the_part_of_the_node_that_its_devices_are() {
-        let ability = Ability {
+    fn default_limits_are_proportional_to_granted_devices() {
+        let capabilities = Capabilities {
             cpu_milli: 64_000,
             memory_mib: 800_000,
-            ..Ability::default()
+            ..Capabilities::default()
         };
         let limits = |devices, granted_milli, memory_mib| {
             let device = GrantedDevice {
@@ -737,7 +751,7 @@ mod tests {
                 notice: String::new(),
                 taken_us: None,
             };
-            let limits = Limits::of(&assignment, devices, &ability);
+            let limits = Limits::of(&assignment, devices, &capabilities);
             (limits.memory_mib, limits.cpu_milli)
         };
         assert_eq!(limits(8, 4_000, 0), (350_000, 32_000));
@@ -748,14 +762,14 @@ mod tests {
     }
 
     #[test]
-    fn two_agents_name_the_containers_of_the_same_run_differently() {
+    fn container_names_differ_between_agents() {
         let key = Key {
             run: 17,
             attempt: 1,
             member: 0,
         };
-        let one = Place::new(Path::new("/nowhere/one"), "rig").name(key);
-        let other = Place::new(Path::new("/nowhere/other"), "rig").name(key);
+        let one = Owner::new(Path::new("/nowhere/one"), "rig").container_name(key);
+        let other = Owner::new(Path::new("/nowhere/other"), "rig").container_name(key);
         assert!(one.starts_with("platform-run-17-1-0-"), "{one}");
         assert_ne!(one, other);
     }

@@ -1,7 +1,7 @@
 //! What the container engine of this node can do. It is asked again when it has been restarted.
 
-use super::errors::{ENGINE, away, is_absent};
-use super::storage::Store;
+use super::errors::{DAEMON_REQUEST, is_not_found, unavailable};
+use super::storage::ImageStore;
 use crate::toolkit;
 use agent_host::crash_points::around;
 use agent_runtime::attempt::LaunchFailure;
@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Option of a bridge network that names its link on the node.
-pub(crate) const BRIDGE_LINK: &str = "com.docker.network.bridge.name";
+pub(crate) const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
 /// An engine that lives answers its ping at once; one that does not must not hold up the agent's start.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What an engine can do.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Ability {
+pub(crate) struct Capabilities {
     /// Processors of the machine, in thousandths; 0: unknown.
     pub(crate) cpu_milli: u64,
     /// Memory of the machine.
@@ -30,26 +30,26 @@ pub(crate) struct Ability {
     pub(crate) has_ipv6: bool,
     /// Names under which devices can be had by CDI; empty on engines that know no CDI.
     pub(crate) cdi_devices: BTreeSet<String>,
-    pub(crate) lacks: Lacks,
-    pub(crate) store: Store,
+    pub(crate) unsupported: UnsupportedLimits,
+    pub(crate) store: ImageStore,
 }
 
 /// Limits that the machine's kernel does not have, or not for the control groups that the engine uses. It refuses some
 /// that are asked for nevertheless, and forgets about others.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Lacks {
-    pub(crate) processors: bool,
+pub(crate) struct UnsupportedLimits {
+    pub(crate) cpu: bool,
     pub(crate) memory: bool,
     pub(crate) processes: bool,
 }
 
 /// Asks an engine what it can do, and what else it says of itself.
-pub(crate) async fn ask(client: &Docker) -> Result<(Ability, SystemInfo), LaunchFailure> {
-    let asked = tokio::time::timeout(CONNECT_TIMEOUT, async {
-        let _place = around(ENGINE, "tell what it can do");
+pub(crate) async fn query(client: &Docker) -> Result<(Capabilities, SystemInfo), LaunchFailure> {
+    let request = tokio::time::timeout(CONNECT_TIMEOUT, async {
+        let _crash_point = around(DAEMON_REQUEST, "tell what it can do");
         // The version is kept for all who share the connection.
         client.clone().negotiate_version().await?;
-        let about = client.info().await?;
+        let info = client.info().await?;
         let bridge = client
             .inspect_network("bridge", None::<InspectNetworkOptions>)
             .await;
@@ -57,47 +57,47 @@ pub(crate) async fn ask(client: &Docker) -> Result<(Ability, SystemInfo), Launch
             let has_ipv6 = network.enable_ipv6.unwrap_or(false);
             let link = network
                 .options
-                .and_then(|mut options| options.remove(BRIDGE_LINK));
+                .and_then(|mut options| options.remove(BRIDGE_NAME_OPTION));
             (link.unwrap_or_else(|| "docker0".to_owned()), has_ipv6)
         };
         // Who has no network of their own has the node's: that must not come of one question that went wrong.
         let bridge = match bridge {
             Ok(network) => Some(link(network)),
-            Err(error) if is_absent(&error) => None,
+            Err(error) if is_not_found(&error) => None,
             Err(error) => return Err(error),
         };
-        Ok::<_, Error>((about, bridge))
+        Ok::<_, Error>((info, bridge))
     });
-    let silent = |_| {
+    let timed_out = |_| {
         let seconds = CONNECT_TIMEOUT.as_secs();
         LaunchFailure::node(format!(
             "the Docker engine of this node did not answer within {seconds} s"
         ))
     };
-    let (mut about, bridge) = asked.await.map_err(silent)?.map_err(away)?;
-    let listed = about.discovered_devices.take().unwrap_or_default();
+    let (mut info, bridge) = request.await.map_err(timed_out)?.map_err(unavailable)?;
+    let listed = info.discovered_devices.take().unwrap_or_default();
     let listed = listed.into_iter();
     let listed = listed.filter(|device| device.source.as_deref() == Some("cdi"));
     let mut cdi_devices: BTreeSet<String> = listed.filter_map(|device| device.id).collect();
-    let folders = about.cdi_spec_dirs.as_ref();
+    let folders = info.cdi_spec_dirs.as_ref();
     let reads_cdi = folders.is_some_and(|folders| !folders.is_empty());
     if cdi_devices.is_empty() && reads_cdi {
         // Before 28.2 the engine takes them and does not say which there are.
         cdi_devices = toolkit::cdi_devices().await;
     }
     let positive = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
-    let ability = Ability {
-        cpu_milli: positive(about.ncpu).unwrap_or(0) * 1_000,
-        memory_mib: positive(about.mem_total).unwrap_or(0) >> 20,
+    let capabilities = Capabilities {
+        cpu_milli: positive(info.ncpu).unwrap_or(0) * 1_000,
+        memory_mib: positive(info.mem_total).unwrap_or(0) >> 20,
         has_ipv6: bridge.as_ref().is_some_and(|(_, has_ipv6)| *has_ipv6),
         bridge: bridge.map(|(link, _)| link),
         cdi_devices,
-        lacks: Lacks {
-            processors: about.cpu_cfs_quota == Some(false),
-            memory: about.memory_limit == Some(false),
-            processes: about.pids_limit == Some(false),
+        unsupported: UnsupportedLimits {
+            cpu: info.cpu_cfs_quota == Some(false),
+            memory: info.memory_limit == Some(false),
+            processes: info.pids_limit == Some(false),
         },
-        store: Store::of(&about),
+        store: ImageStore::from_info(&info),
     };
-    Ok((ability, about))
+    Ok((capabilities, info))
 }

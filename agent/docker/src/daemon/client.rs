@@ -3,16 +3,19 @@
 //! Questions are idempotent: removing what is gone, killing what has ended and creating what exists
 //! are no failures.
 
-use super::capabilities::{self, Ability};
-use super::errors::{ENGINE, RETRY, TRIES, away, is_absent, rejected, status, words};
+use super::capabilities::{self, Capabilities};
+use super::errors::{
+    DAEMON_REQUEST, MAX_TRIES, RETRY_INTERVAL, error_message, is_not_found, rejected, status,
+    unavailable,
+};
 use super::failures;
-use crate::labels::{LABEL_AGENT, LABEL_LOG_BASE, Place};
+use crate::labels::{LABEL_AGENT, LABEL_LOG_BASE, Owner};
 use agent_core::{Exit, Signal};
 use agent_host::clock;
 use agent_host::crash_points::around;
 use agent_host::processes::listener_started_us;
 use agent_runtime::attempt::LaunchFailure;
-use agent_runtime::attempt::exit::ends;
+use agent_runtime::attempt::exit::is_stop_signal;
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerStateStatusEnum, NetworkCreateRequest,
 };
@@ -33,26 +36,26 @@ use tokio::runtime::Handle;
 
 const PROGRAM: &str = "dockerd";
 const SOCKET: &str = "unix:///var/run/docker.sock";
-/// An answer may wait for a slow disk; a pull is watched by [`PULL_SILENCE`] instead.
-const ANSWER_TIMEOUT_S: u64 = 120;
+/// An answer may wait for a slow disk; a pull is watched by [`PULL_IDLE_TIMEOUT`] instead.
+const REQUEST_TIMEOUT_S: u64 = 120;
 
 /// A connection to the local engine.
 #[derive(Debug)]
-pub(crate) struct Engine {
+pub(crate) struct Daemon {
     client: Docker,
     socket: PathBuf,
     /// By which registries know this node.
-    pub(crate) logins: Option<PathBuf>,
-    ability: Mutex<Arc<Ability>>,
+    pub(crate) credentials_file: Option<PathBuf>,
+    capabilities: Mutex<Arc<Capabilities>>,
     /// Of the engine.
     pub(crate) version: String,
     /// When a registry was last asked which image a name means, and whether it said so.
-    pub(crate) asked: Mutex<HashMap<String, (Instant, bool)>>,
+    pub(crate) registry_lookups: Mutex<HashMap<String, (Instant, bool)>>,
 }
 
 /// Where a container stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Life {
+pub(crate) enum ContainerStatus {
     /// It was never started.
     Created,
     /// It lives.
@@ -63,9 +66,9 @@ pub(crate) enum Life {
 
 /// A container as the engine tells it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct ContainerInfo {
     pub(crate) id: String,
-    pub(crate) life: Life,
+    pub(crate) lifecycle: ContainerStatus,
     /// 0 unless it runs.
     pub(crate) process: u32,
     /// Length of the attempt's log before the container wrote to it.
@@ -80,7 +83,7 @@ pub(crate) struct Found {
     pub(crate) ended_us: Option<u64>,
 }
 
-impl Found {
+impl ContainerInfo {
     /// How it ended.
     pub(crate) fn exit(&self, memory_mib: u64) -> Exit {
         let code = i32::try_from(self.exit_code).unwrap_or(-1);
@@ -103,20 +106,20 @@ impl Found {
     }
 }
 
-impl From<ContainerInspectResponse> for Found {
-    fn from(answer: ContainerInspectResponse) -> Self {
-        let state = answer.state.unwrap_or_default();
+impl From<ContainerInspectResponse> for ContainerInfo {
+    fn from(response: ContainerInspectResponse) -> Self {
+        let state = response.state.unwrap_or_default();
         // What has not happened yet has a time before 1970.
         let time_us = |at: Option<String>| {
             let at: jiff::Timestamp = at?.parse().ok()?;
             u64::try_from(at.as_microsecond()).ok()
         };
         let started_us = time_us(state.started_at);
-        let life = match state.status {
+        let lifecycle = match state.status {
             Some(ContainerStateStatusEnum::EXITED | ContainerStateStatusEnum::DEAD)
                 if started_us.is_some() =>
             {
-                Life::Ended
+                ContainerStatus::Ended
             }
             Some(
                 ContainerStateStatusEnum::RUNNING
@@ -124,12 +127,12 @@ impl From<ContainerInspectResponse> for Found {
                 | ContainerStateStatusEnum::RESTARTING
                 | ContainerStateStatusEnum::REMOVING
                 | ContainerStateStatusEnum::STOPPING,
-            ) => Life::Running,
-            _ => Life::Created,
+            ) => ContainerStatus::Running,
+            _ => ContainerStatus::Created,
         };
-        let label = |name: &str| answer.config.as_ref()?.labels.as_ref()?.get(name);
+        let label = |name: &str| response.config.as_ref()?.labels.as_ref()?.get(name);
         Self {
-            life,
+            lifecycle,
             process: state
                 .pid
                 .and_then(|pid| u32::try_from(pid).ok())
@@ -137,7 +140,7 @@ impl From<ContainerInspectResponse> for Found {
             log_base: label(LABEL_LOG_BASE)
                 .and_then(|base| base.parse().ok())
                 .unwrap_or(0),
-            path: answer
+            path: response
                 .config
                 .as_ref()
                 .and_then(|config| config.env.as_ref())
@@ -148,14 +151,14 @@ impl From<ContainerInspectResponse> for Found {
             started_us,
             ended_us: time_us(state.finished_at),
             out_of_memory: state.oom_killed.unwrap_or(false),
-            id: answer.id.unwrap_or_default(),
+            id: response.id.unwrap_or_default(),
         }
     }
 }
 
-impl Engine {
+impl Daemon {
     /// Connects to the engine of this machine and asks what it can do.
-    pub(crate) async fn connect(logins: Option<PathBuf>) -> Result<Self, LaunchFailure> {
+    pub(crate) async fn connect(credentials_file: Option<PathBuf>) -> Result<Self, LaunchFailure> {
         let address = std::env::var("DOCKER_HOST").unwrap_or_default();
         let address = match address.as_str() {
             "" => SOCKET,
@@ -166,37 +169,40 @@ impl Engine {
                 )));
             }
         };
-        Self::connect_to(address, logins).await
+        Self::connect_to(address, credentials_file).await
     }
 
     /// Connects to the engine that listens there.
     pub(crate) async fn connect_to(
         address: &str,
-        logins: Option<PathBuf>,
+        credentials_file: Option<PathBuf>,
     ) -> Result<Self, LaunchFailure> {
-        let client = Docker::connect_with_unix(address, ANSWER_TIMEOUT_S, API_DEFAULT_VERSION)
-            .map_err(away)?;
-        let (ability, about) = capabilities::ask(&client).await?;
+        let client = Docker::connect_with_unix(address, REQUEST_TIMEOUT_S, API_DEFAULT_VERSION)
+            .map_err(unavailable)?;
+        let (capabilities, info) = capabilities::query(&client).await?;
         Ok(Self {
             client,
             socket: address.trim_start_matches("unix://").into(),
-            logins,
-            ability: Mutex::new(Arc::new(ability)),
-            version: about.server_version.unwrap_or_default(),
-            asked: Mutex::default(),
+            credentials_file,
+            capabilities: Mutex::new(Arc::new(capabilities)),
+            version: info.server_version.unwrap_or_default(),
+            registry_lookups: Mutex::default(),
         })
     }
 
     /// What it can do.
-    pub(crate) fn ability(&self) -> Arc<Ability> {
-        let ability = self.ability.lock();
-        Arc::clone(&ability.unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn capabilities(&self) -> Arc<Capabilities> {
+        let capabilities = self.capabilities.lock();
+        Arc::clone(&capabilities.unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Asks again what it can do: one that was restarted may have other settings.
-    pub(crate) async fn learn_ability(&self) -> Result<(), LaunchFailure> {
-        let (ability, _) = capabilities::ask(&self.client).await?;
-        *self.ability.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(ability);
+    pub(crate) async fn refresh_capabilities(&self) -> Result<(), LaunchFailure> {
+        let (capabilities, _) = capabilities::query(&self.client).await?;
+        *self
+            .capabilities
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Arc::new(capabilities);
         Ok(())
     }
 
@@ -219,7 +225,7 @@ impl Engine {
 
     /// Whether the engine remembers that it told a container to end. It forgets that when it ends itself.
     pub(crate) async fn has_stopped(&self, id: &str) -> Result<bool, LaunchFailure> {
-        let _place = around(ENGINE, "tell whom it stopped");
+        let _crash_point = around(DAEMON_REQUEST, "tell whom it stopped");
         let filters = HashMap::from([("container", vec![id]), ("event", vec!["kill"])]);
         let now = clock::now().wall_us;
         // In whole seconds the newest events would be missing.
@@ -229,11 +235,11 @@ impl Engine {
         let mut events = std::pin::pin!(self.client.events(Some(options)));
         while let Some(event) = events.next().await {
             let attributes = event
-                .map_err(away)?
+                .map_err(unavailable)?
                 .actor
                 .and_then(|actor| actor.attributes);
             let signal = attributes.and_then(|mut attributes| attributes.remove("signal"));
-            if signal.is_none_or(|signal| ends(&signal)) {
+            if signal.is_none_or(|signal| is_stop_signal(&signal)) {
                 return Ok(true);
             }
         }
@@ -250,8 +256,8 @@ impl Engine {
         &self,
         name: &str,
         body: ContainerCreateBody,
-    ) -> Result<Found, LaunchFailure> {
-        let _place = around(ENGINE, "create");
+    ) -> Result<ContainerInfo, LaunchFailure> {
+        let _crash_point = around(DAEMON_REQUEST, "create");
         let options = CreateContainerOptionsBuilder::default().name(name).build();
         match self.client.create_container(Some(options), body).await {
             Ok(_) => {}
@@ -267,61 +273,61 @@ impl Engine {
 
     /// Starts a container; one that lives already stays as it is.
     pub(crate) async fn start(&self, id: &str) -> Result<(), LaunchFailure> {
-        let _place = around(ENGINE, "start");
+        let _crash_point = around(DAEMON_REQUEST, "start");
         let started = self.client.start_container(id, None).await;
         started.map_err(|error| rejected(error, failures::start))
     }
 
     /// Looks for a container by name or id.
-    pub(crate) async fn find(&self, name: &str) -> Result<Option<Found>, LaunchFailure> {
-        let _place = around(ENGINE, "find");
+    pub(crate) async fn find(&self, name: &str) -> Result<Option<ContainerInfo>, LaunchFailure> {
+        let _crash_point = around(DAEMON_REQUEST, "find");
         match self.client.inspect_container(name, None).await {
-            Ok(answer) => Ok(Some(answer.into())),
-            Err(error) if is_absent(&error) => Ok(None),
-            Err(error) => Err(away(error)),
+            Ok(response) => Ok(Some(response.into())),
+            Err(error) if is_not_found(&error) => Ok(None),
+            Err(error) => Err(unavailable(error)),
         }
     }
 
     /// Whether a container has something at this path.
     pub(crate) async fn has_file(&self, id: &str, path: &str) -> Result<bool, LaunchFailure> {
-        let _place = around(ENGINE, "look into");
+        let _crash_point = around(DAEMON_REQUEST, "look into");
         let options = ContainerArchiveInfoOptionsBuilder::default()
             .path(path)
             .build();
-        let asked = self.client.get_container_archive_info(id, Some(options));
-        match asked.await {
+        let request = self.client.get_container_archive_info(id, Some(options));
+        match request.await {
             Ok(_) => Ok(true),
             // An image may have something else where its folder should be, or links that lead in a circle.
             Err(error) if status(&error).is_some() => Ok(false),
-            Err(error) => Err(away(error)),
+            Err(error) => Err(unavailable(error)),
         }
     }
 
     /// As [`find`](Self::find), but asks until the engine answers: for whoever must know.
-    pub(crate) async fn find_patiently(&self, name: &str) -> Option<Found> {
+    pub(crate) async fn find_with_retry(&self, name: &str) -> Option<ContainerInfo> {
         loop {
             match self.find(name).await {
                 Ok(found) => return found,
                 Err(error) => tracing::warn!(container = name, %error, "waiting for the engine"),
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Waits until a container does not run. Any answer means that the caller should look.
     pub(crate) async fn wait(&self, id: &str) {
-        let _place = around(ENGINE, "wait for");
+        let _crash_point = around(DAEMON_REQUEST, "wait for");
         let options = WaitContainerOptionsBuilder::default()
             .condition("not-running")
             .build();
-        let mut answers = std::pin::pin!(self.client.wait_container(id, Some(options)));
+        let mut responses = std::pin::pin!(self.client.wait_container(id, Some(options)));
         // An exit code above zero comes as an error of this client; looking tells more in any case.
-        let _ = answers.next().await;
+        let _ = responses.next().await;
     }
 
     /// Signals a container; one that does not run is left alone.
     pub(crate) async fn kill(&self, name: &str, signal: Signal) -> Result<(), LaunchFailure> {
-        let _place = around(ENGINE, "signal");
+        let _crash_point = around(DAEMON_REQUEST, "signal");
         let signal = match signal {
             Signal::Terminate => "SIGTERM",
             Signal::Kill => "SIGKILL",
@@ -333,13 +339,13 @@ impl Engine {
         match self.client.kill_container(name, Some(options)).await {
             Ok(()) => Ok(()),
             Err(error) if matches!(status(&error), Some(404 | 409)) => Ok(()),
-            Err(error) => Err(away(error)),
+            Err(error) => Err(unavailable(error)),
         }
     }
 
     /// Removes a container, alive or not, with its anonymous volumes.
     pub(crate) async fn remove(&self, name: &str) -> Result<(), LaunchFailure> {
-        let _place = around(ENGINE, "remove");
+        let _crash_point = around(DAEMON_REQUEST, "remove");
         remove(&self.client, name).await
     }
 
@@ -348,50 +354,53 @@ impl Engine {
         &self,
         network: NetworkCreateRequest,
     ) -> Result<(), LaunchFailure> {
-        let _place = around(ENGINE, "create a network");
+        let _crash_point = around(DAEMON_REQUEST, "create a network");
         match self.client.create_network(network).await {
             Ok(_) => Ok(()),
             Err(error) if status(&error).is_some() => Err(LaunchFailure::node(format!(
                 "no network for a gang can be laid here: {}",
-                words(error)
+                error_message(error)
             ))),
-            Err(error) => Err(away(error)),
+            Err(error) => Err(unavailable(error)),
         }
     }
 
     /// Removes a network that no container is part of.
     pub(crate) async fn remove_network(&self, name: &str) -> Result<(), LaunchFailure> {
-        let _place = around(ENGINE, "remove a network");
+        let _crash_point = around(DAEMON_REQUEST, "remove a network");
         match self.client.remove_network(name).await {
             Ok(()) => Ok(()),
-            Err(error) if is_absent(&error) => Ok(()),
-            Err(error) => Err(away(error)),
+            Err(error) if is_not_found(&error) => Ok(()),
+            Err(error) => Err(unavailable(error)),
         }
     }
 
     /// Names of all networks of this agent.
-    pub(crate) async fn networks(&self, place: &Place) -> Result<Vec<String>, LaunchFailure> {
-        let _place = around(ENGINE, "list networks");
+    pub(crate) async fn networks(&self, owner: &Owner) -> Result<Vec<String>, LaunchFailure> {
+        let _crash_point = around(DAEMON_REQUEST, "list networks");
         let options = ListNetworksOptionsBuilder::default()
-            .filters(&of_agent(place))
+            .filters(&owner_filter(owner))
             .build();
         let networks = self.client.list_networks(Some(options)).await;
-        let networks = networks.map_err(away)?.into_iter();
+        let networks = networks.map_err(unavailable)?.into_iter();
         Ok(networks.filter_map(|network| network.name).collect())
     }
 
     /// Names of all containers of this agent.
-    pub(crate) async fn names(&self, place: &Place) -> Result<Vec<String>, LaunchFailure> {
-        let _place = around(ENGINE, "list");
+    pub(crate) async fn container_names(
+        &self,
+        owner: &Owner,
+    ) -> Result<Vec<String>, LaunchFailure> {
+        let _crash_point = around(DAEMON_REQUEST, "list");
         let options = ListContainersOptionsBuilder::default()
             .all(true)
-            .filters(&of_agent(place))
+            .filters(&owner_filter(owner))
             .build();
         let containers = self
             .client
             .list_containers(Some(options))
             .await
-            .map_err(away)?;
+            .map_err(unavailable)?;
         Ok(containers
             .into_iter()
             .filter_map(|container| container.names?.into_iter().next())
@@ -401,8 +410,8 @@ impl Engine {
 }
 
 /// What tells an agent's own from all that the engine has.
-fn of_agent(place: &Place) -> HashMap<&'static str, Vec<String>> {
-    HashMap::from([("label", vec![format!("{LABEL_AGENT}={}", place.agent)])])
+fn owner_filter(owner: &Owner) -> HashMap<&'static str, Vec<String>> {
+    HashMap::from([("label", vec![format!("{LABEL_AGENT}={}", owner.agent)])])
 }
 
 /// The same for whoever has no more of the engine than a way to it.
@@ -415,21 +424,21 @@ pub(crate) async fn remove(client: &Docker, name: &str) -> Result<(), LaunchFail
         Ok(()) => Ok(()),
         // Gone, or being removed by an earlier question.
         Err(error) if matches!(status(&error), Some(404 | 409)) => Ok(()),
-        Err(error) => Err(away(error)),
+        Err(error) => Err(unavailable(error)),
     }
 }
 
 /// A container that is removed in any case, also where its run is given up. What an agent cannot remove any more, the
 /// next one finds by its labels.
 #[derive(Debug)]
-pub(crate) struct Disposable {
+pub(crate) struct ContainerGuard {
     client: Docker,
     id: String,
 }
 
-impl Disposable {
-    pub(crate) fn new(engine: &Engine, id: String) -> Self {
-        let client = engine.client().clone();
+impl ContainerGuard {
+    pub(crate) fn new(daemon: &Daemon, id: String) -> Self {
+        let client = daemon.client().clone();
         Self { client, id }
     }
 
@@ -438,21 +447,21 @@ impl Disposable {
     }
 }
 
-impl Drop for Disposable {
+impl Drop for ContainerGuard {
     fn drop(&mut self) {
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
         let (client, id) = (self.client.clone(), std::mem::take(&mut self.id));
         runtime.spawn(async move {
-            for _ in 0..TRIES {
+            for _ in 0..MAX_TRIES {
                 match remove(&client, &id).await {
                     Ok(()) => return,
                     Err(error) => {
                         tracing::warn!(container = id, %error, "cannot remove the container yet");
                     }
                 }
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         });
     }
@@ -462,10 +471,10 @@ impl Drop for Disposable {
 mod tests {
     use super::*;
 
-    fn ended(exit_code: i64, out_of_memory: bool) -> Found {
-        Found {
+    fn ended(exit_code: i64, out_of_memory: bool) -> ContainerInfo {
+        ContainerInfo {
             id: "c".to_owned(),
-            life: Life::Ended,
+            lifecycle: ContainerStatus::Ended,
             process: 0,
             log_base: 0,
             path: String::new(),
@@ -477,24 +486,24 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_known_by_its_time_and_one_to_come_by_none() {
+    fn parses_exit_time_and_treats_zero_time_as_none() {
         let at = |finished_at: &str| {
-            let answer = ContainerInspectResponse {
+            let response = ContainerInspectResponse {
                 state: Some(bollard::models::ContainerState {
                     finished_at: Some(finished_at.to_owned()),
                     ..Default::default()
                 }),
                 ..Default::default()
             };
-            Found::from(answer).ended_us
+            ContainerInfo::from(response).ended_us
         };
-        let told = "1970-01-01T00:00:07.123456789Z";
-        assert_eq!(at(told), Some(7_123_456));
+        let timestamp = "1970-01-01T00:00:07.123456789Z";
+        assert_eq!(at(timestamp), Some(7_123_456));
         assert_eq!(at("0001-01-01T00:00:00Z"), None);
     }
 
     #[test]
-    fn an_exit_is_told_as_code_signal_or_out_of_memory() {
+    fn classifies_exit_as_code_signal_or_oom() {
         assert_eq!(ended(0, false).exit(0), Exit::Exited { code: 0 });
         assert_eq!(ended(3, false).exit(0), Exit::Exited { code: 3 });
         assert_eq!(ended(143, false).exit(0), Exit::Signaled { signal: 15 });

@@ -1,6 +1,6 @@
 //! How this node is known at registries: by what `docker login` wrote down, or the helper that it names.
 
-use super::storage::is_on_hub;
+use super::storage::is_on_docker_hub;
 use bollard::auth::DockerCredentials;
 use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
 use platform_spec::runs::images::ImageName;
@@ -10,9 +10,9 @@ use std::time::Duration;
 
 /// As `docker login` and its helpers call Docker Hub, whatever an image's name says
 /// (<https://docs.docker.com/reference/cli/docker/login/>).
-const HUB: &str = "https://index.docker.io/v1/";
+const DOCKER_HUB_URL: &str = "https://index.docker.io/v1/";
 /// A helper answers at once.
-const WITHIN: Duration = Duration::from_secs(10);
+const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where `docker login` writes: `DOCKER_CONFIG`, or `.docker` at home.
 pub fn file() -> Option<PathBuf> {
@@ -22,17 +22,20 @@ pub fn file() -> Option<PathBuf> {
 }
 
 /// Name and password for the registry of an image; none where nobody logged in.
-pub(crate) async fn of(image: &str, file: Option<PathBuf>) -> Option<DockerCredentials> {
+pub(crate) async fn for_image(image: &str, file: Option<PathBuf>) -> Option<DockerCredentials> {
     let name = ImageName::parse(image)?;
-    let registry = name.registry().filter(|_| !is_on_hub(&name));
-    let registry = registry.unwrap_or(HUB).to_owned();
+    let registry = name.registry().filter(|_| !is_on_docker_hub(&name));
+    let registry = registry.unwrap_or(DOCKER_HUB_URL).to_owned();
     let file = File::open(file?).ok()?;
-    let asked = tokio::task::spawn_blocking(move || {
+    let lookup = tokio::task::spawn_blocking(move || {
         let found = get_credential_from_reader(file, &registry);
         (registry, found)
     });
-    let (registry, found) = tokio::time::timeout(WITHIN, asked).await.ok()?.ok()?;
-    let known = DockerCredentials {
+    let (registry, found) = tokio::time::timeout(HELPER_TIMEOUT, lookup)
+        .await
+        .ok()?
+        .ok()?;
+    let credentials = DockerCredentials {
         serveraddress: Some(registry.clone()),
         ..DockerCredentials::default()
     };
@@ -40,11 +43,11 @@ pub(crate) async fn of(image: &str, file: Option<PathBuf>) -> Option<DockerCrede
         Ok(DockerCredential::UsernamePassword(username, password)) => Some(DockerCredentials {
             username: Some(username),
             password: Some(password),
-            ..known
+            ..credentials
         }),
         Ok(DockerCredential::IdentityToken(token)) => Some(DockerCredentials {
             identitytoken: Some(token),
-            ..known
+            ..credentials
         }),
         Err(CredentialRetrievalError::NoCredentialConfigured) => None,
         // A helper says so by its end (<https://github.com/docker/docker-credential-helpers>).
@@ -66,7 +69,7 @@ mod tests {
     use std::fs;
 
     #[tokio::test]
-    async fn whoever_logged_in_at_docker_hub_is_known_there_by_any_name_of_its_images() {
+    async fn docker_hub_credentials_apply_to_all_hub_aliases() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("config.json");
         // "ada:secret" and "bob:other", as `docker login` writes them.
@@ -76,15 +79,19 @@ mod tests {
         }}"#;
         fs::write(&file, text).unwrap();
         for (image, user, server) in [
-            ("team/private", "ada", HUB),
-            ("docker.io/team/private:1", "ada", HUB),
-            ("index.docker.io/team/private", "ada", HUB),
+            ("team/private", "ada", DOCKER_HUB_URL),
+            ("docker.io/team/private:1", "ada", DOCKER_HUB_URL),
+            ("index.docker.io/team/private", "ada", DOCKER_HUB_URL),
             ("r.example:5000/private", "bob", "r.example:5000"),
         ] {
-            let known = of(image, Some(file.clone())).await.unwrap();
-            assert_eq!(known.username.as_deref(), Some(user), "{image}");
-            assert_eq!(known.serveraddress.as_deref(), Some(server), "{image}");
+            let credentials = for_image(image, Some(file.clone())).await.unwrap();
+            assert_eq!(credentials.username.as_deref(), Some(user), "{image}");
+            assert_eq!(
+                credentials.serveraddress.as_deref(),
+                Some(server),
+                "{image}"
+            );
         }
-        assert!(of("ghcr.io/private", Some(file)).await.is_none());
+        assert!(for_image("ghcr.io/private", Some(file)).await.is_none());
     }
 }

@@ -5,14 +5,14 @@ use bollard::errors::Error;
 use std::time::Duration;
 
 /// Kind of the places at which an agent under test dies.
-pub(crate) const ENGINE: &str = "ask the engine to";
+pub(crate) const DAEMON_REQUEST: &str = "ask the engine to";
 /// Between two questions to an engine that does not answer: it may be restarting.
-pub(crate) const RETRY: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a signal or a removal is tried while the engine does not answer.
-pub(crate) const TRIES: u32 = 30;
+pub(crate) const MAX_TRIES: u32 = 30;
 
 /// The engine's answer to a question about something that is not there.
-pub(crate) fn is_absent(error: &Error) -> bool {
+pub(crate) fn is_not_found(error: &Error) -> bool {
     status(error) == Some(404)
 }
 
@@ -24,7 +24,7 @@ pub(crate) fn status(error: &Error) -> Option<u16> {
 }
 
 /// The engine's own words, without the client's.
-pub(crate) fn words(error: Error) -> String {
+pub(crate) fn error_message(error: Error) -> String {
     match error {
         Error::DockerResponseServerError { message, .. } => message,
         Error::DockerStreamError { error } => error,
@@ -32,17 +32,17 @@ pub(crate) fn words(error: Error) -> String {
     }
 }
 
-pub(crate) fn away(error: Error) -> LaunchFailure {
+pub(crate) fn unavailable(error: Error) -> LaunchFailure {
     LaunchFailure::node(format!(
         "the Docker engine of this node does not answer: {}",
-        words(error)
+        error_message(error)
     ))
 }
 
 /// Has `explain` interpret an error response of the daemon. Any other error means that the daemon is unreachable.
 pub(crate) fn rejected(error: Error, explain: impl FnOnce(&str) -> LaunchFailure) -> LaunchFailure {
     match status(&error) {
-        Some(_) => explain(&words(error)),
-        None => away(error),
+        Some(_) => explain(&error_message(error)),
+        None => unavailable(error),
     }
 }

@@ -32,7 +32,7 @@ const BUSY: [&str; 7] = [
     "gateway timeout",
     "gateway time-out",
 ];
-const REFUSED: [&str; 6] = [
+const ACCESS_DENIED: [&str; 6] = [
     "403 forbidden",
     "access denied",
     "unauthorized",
@@ -40,7 +40,7 @@ const REFUSED: [&str; 6] = [
     "no basic auth credentials",
     "access forbidden",
 ];
-const ABSENT: [&str; 5] = [
+const NOT_FOUND: [&str; 5] = [
     "manifest unknown",
     "manifest for",
     "http 404",
@@ -63,44 +63,45 @@ const BAD_NAME: [&str; 3] = [
     "must be lowercase",
 ];
 
-fn one_of(message: &str, patterns: &[&str]) -> bool {
+fn contains_any(message: &str, patterns: &[&str]) -> bool {
     let message = message.to_ascii_lowercase();
     patterns.iter().any(|pattern| message.contains(pattern))
 }
 
-fn full(image: &str, message: &str) -> LaunchFailure {
+fn disk_full(image: &str, message: &str) -> LaunchFailure {
     LaunchFailure::node(format!(
         "image {image}: the node's disk is full ({message}); free some space under the engine's data folder"
     ))
 }
 
 /// Whether a pull that failed so may well succeed in a moment.
-pub(crate) fn may_pass(message: &str) -> bool {
-    !one_of(message, &NO_SPACE) && (one_of(message, &UNREACHABLE) || one_of(message, &BUSY))
+pub(crate) fn is_transient(message: &str) -> bool {
+    !contains_any(message, &NO_SPACE)
+        && (contains_any(message, &UNREACHABLE) || contains_any(message, &BUSY))
 }
 
 /// Why an image could not be pulled.
 pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
     let message = message.trim();
-    if one_of(message, &NO_SPACE) {
-        full(image, message)
-    } else if one_of(message, &BAD_NAME) {
+    if contains_any(message, &NO_SPACE) {
+        disk_full(image, message)
+    } else if contains_any(message, &BAD_NAME) {
         LaunchFailure::user(format!(
             "image {image:?} is not a name ({message}); write such as registry.example/team/image:tag"
         ))
-    } else if one_of(message, &UNREACHABLE) {
+    } else if contains_any(message, &UNREACHABLE) {
         LaunchFailure::user(format!(
             "image {image} is not on this node and its registry cannot be reached ({message}); check the name, or load the image on the node"
         ))
-    } else if one_of(message, &BUSY) {
+    } else if contains_any(message, &BUSY) {
         LaunchFailure::user(format!(
             "image {image}: its registry serves nobody now ({message}); run it again later, or load the image on the node"
         ))
-    } else if one_of(message, &REFUSED) {
+    } else if contains_any(message, &ACCESS_DENIED) {
         LaunchFailure::user(format!(
             "image {image}: the registry refuses access, or has no such repository ({message}); check the name, or log its nodes in (see Private images in docs/nodes.md)"
         ))
-    } else if one_of(message, &ABSENT) {
+    } else if contains_any(message, &NOT_FOUND) {
         LaunchFailure::user(format!(
             "image {image}: the registry has no such image ({message}); check name and tag"
         ))
@@ -110,7 +111,7 @@ pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
 }
 
 /// Why a name is none.
-pub(crate) fn name(image: &str) -> LaunchFailure {
+pub(crate) fn invalid_name(image: &str) -> LaunchFailure {
     LaunchFailure::user(format!(
         "image {image:?} is not a name; write such as {}",
         platform_spec::runs::images::EXAMPLE
@@ -118,22 +119,22 @@ pub(crate) fn name(image: &str) -> LaunchFailure {
 }
 
 /// Why an image cannot start a run: it has no such program.
-pub(crate) fn lacks(image: &str, program: &str, why: &str) -> LaunchFailure {
+pub(crate) fn missing_program(image: &str, program: &str, reason: &str) -> LaunchFailure {
     LaunchFailure::user(format!(
-        "image {image} has no {program}, {why}: take an image that has it, or name the program by its full path"
+        "image {image} has no {program}, {reason}: take an image that has it, or name the program by its full path"
     ))
 }
 
 /// Why nothing can be installed on an image: the installer did not start.
 pub(crate) fn installer(image: &str, message: &str) -> LaunchFailure {
-    if one_of(message, &["executable file not found"]) {
+    if contains_any(message, &["executable file not found"]) {
         return LaunchFailure::user(format!(
             "image {image} has no python3, so nothing can be installed on it ({}); choose one with Python and pip, or \
              install nothing: --no-requirements",
             message.trim()
         ));
     }
-    start(message).about(&format!("nothing can be installed on image {image}"))
+    start(message).with_prefix(&format!("nothing can be installed on image {image}"))
 }
 
 /// How an installer ends whose pip was killed.
@@ -141,26 +142,26 @@ const PIP_KILLED: i32 = 247;
 
 /// Why packages could not be installed on an image. `said` is the end of what the installer wrote, which anybody's package
 /// may have: whether the engine's disk `is_full` is for the node to say.
-pub(crate) fn install(image: &str, exit: &Exit, said: &str, is_full: bool) -> LaunchFailure {
+pub(crate) fn install(image: &str, exit: &Exit, output: &str, is_full: bool) -> LaunchFailure {
     let is_killed = matches!(
         exit,
         Exit::OutOfMemory { .. } | Exit::Signaled { signal: 9 } | Exit::Exited { code: PIP_KILLED }
     );
-    if is_full && one_of(said, &NO_SPACE) {
-        full(image, said)
+    if is_full && contains_any(output, &NO_SPACE) {
+        disk_full(image, output)
     } else if is_killed {
         LaunchFailure::user(format!(
             "installing requirements on image {image} was ended, most likely for the memory that it took, which is the \
-             run's own: ask for more with --memory: {said}"
+             run's own: ask for more with --memory: {output}"
         ))
-    } else if one_of(said, &INDEX_UNREACHABLE) {
+    } else if contains_any(output, &INDEX_UNREACHABLE) {
         LaunchFailure::user(format!(
             "installing requirements on image {image} failed: the package index cannot be reached from a container; \
-             the agent passes on the PIP_ and proxy variables of its own environment: {said}"
+             the agent passes on the PIP_ and proxy variables of its own environment: {output}"
         ))
     } else {
         LaunchFailure::user(format!(
-            "installing requirements on image {image} failed: {said}"
+            "installing requirements on image {image} failed: {output}"
         ))
     }
 }
@@ -168,9 +169,9 @@ pub(crate) fn install(image: &str, exit: &Exit, said: &str, is_full: bool) -> La
 /// Why no image could be made of what was installed.
 pub(crate) fn build(image: &str, message: &str) -> LaunchFailure {
     let message = message.trim();
-    if one_of(message, &NO_SPACE) {
-        full(image, message)
-    } else if one_of(message, &["file does not exist"]) {
+    if contains_any(message, &NO_SPACE) {
+        disk_full(image, message)
+    } else if contains_any(message, &["file does not exist"]) {
         LaunchFailure::user(format!(
             "what was installed on image {image} is not there any more ({message}); it must have no volume at /opt"
         ))
@@ -183,7 +184,7 @@ pub(crate) fn build(image: &str, message: &str) -> LaunchFailure {
 
 /// What a run or its image brings with it: all the words by which the engine, its runtime or NVIDIA's hook say so, what
 /// that means, and what to do about it.
-const BROUGHT: [(&[&str], &str, &str); 9] = [
+const USER_START_ERRORS: [(&[&str], &str, &str); 9] = [
     (
         &["requirement"],
         "the image asks for another driver or GPU than this node has",
@@ -234,13 +235,15 @@ const BROUGHT: [(&[&str], &str, &str); 9] = [
 /// Why a container could not be created or started.
 pub(crate) fn start(message: &str) -> LaunchFailure {
     let message = message.trim();
-    let says = |&word: &&str| one_of(message, &[word]);
-    let brought = BROUGHT.iter().find(|(words, ..)| words.iter().all(says));
-    if one_of(message, &NO_SPACE) {
+    let is_match = |&pattern: &&str| contains_any(message, &[pattern]);
+    let user_error = USER_START_ERRORS
+        .iter()
+        .find(|(patterns, ..)| patterns.iter().all(is_match));
+    if contains_any(message, &NO_SPACE) {
         LaunchFailure::node(format!(
             "the node's disk is full ({message}); free some space under the engine's data folder"
         ))
-    } else if one_of(
+    } else if contains_any(
         message,
         &[
             "could not select device driver",
@@ -252,28 +255,28 @@ pub(crate) fn start(message: &str) -> LaunchFailure {
         LaunchFailure::node(format!(
             "the engine cannot give devices to containers ({message}); install the NVIDIA container toolkit on the node"
         ))
-    } else if let Some((_, why, remedy)) = brought {
-        LaunchFailure::user(format!("{why} ({message}); {remedy}"))
-    } else if one_of(message, &["libnvidia", "libcuda", "nvidia_drv", "nvidia-"])
-        && one_of(message, &["no such file"])
+    } else if let Some((_, reason, hint)) = user_error {
+        LaunchFailure::user(format!("{reason} ({message}); {hint}"))
+    } else if contains_any(message, &["libnvidia", "libcuda", "nvidia_drv", "nvidia-"])
+        && contains_any(message, &["no such file"])
     {
         LaunchFailure::node(format!(
             "the engine looks for another version of the driver than this node has ({message}): write down anew what \
              there is, with nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"
         ))
-    } else if one_of(message, &["bind source path does not exist"]) {
+    } else if contains_any(message, &["bind source path does not exist"]) {
         LaunchFailure::node(format!(
             "a folder that containers see is not there ({message}); mount it, or take it out of the agent's settings"
         ))
-    } else if one_of(message, &["docker-init"]) {
+    } else if contains_any(message, &["docker-init"]) {
         LaunchFailure::node(format!(
             "the engine has no docker-init ({message}); install tini on the node"
         ))
-    } else if one_of(message, &["no such image"]) {
+    } else if contains_any(message, &["no such image"]) {
         LaunchFailure::user(format!(
             "{message}; it was removed from the node after it had been found there"
         ))
-    } else if one_of(message, &["executable file not found", "exec format error"]) {
+    } else if contains_any(message, &["executable file not found", "exec format error"]) {
         LaunchFailure::user(format!("the image cannot run the command: {message}"))
     } else {
         LaunchFailure::node(format!("the engine cannot start the container: {message}"))
@@ -285,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pull_says_what_went_wrong_and_whose_fault_it_is() {
+    fn classifies_pull_errors() {
         let table = [
             (
                 "manifest for a:1 not found: manifest unknown: manifest unknown",
@@ -330,22 +333,22 @@ mod tests {
             ("invalid reference format", "is not a name", false),
             ("something new", "something new", false),
         ];
-        for (message, says, node_fault) in table {
+        for (message, expected, node_fault) in table {
             let failure = pull("a:1", message);
-            assert!(failure.message.contains(says), "{message} -> {failure}");
+            assert!(failure.message.contains(expected), "{message} -> {failure}");
             assert!(failure.message.contains("a:1"), "{failure}");
             assert_eq!(failure.node_fault, node_fault, "{message}");
         }
     }
 
     #[test]
-    fn an_installation_blames_the_requirements_unless_the_disk_is_full() {
+    fn install_failure_is_user_fault_unless_disk_is_full() {
         let failed = Exit::Exited { code: 1 };
         let no_space = "OSError: [Errno 28] No space left on device";
-        let full = install("a:1", &failed, no_space, true);
+        let disk_full = install("a:1", &failed, no_space, true);
         assert!(
-            full.node_fault && full.message.contains("disk is full"),
-            "{full}"
+            disk_full.node_fault && disk_full.message.contains("disk is full"),
+            "{disk_full}"
         );
         let table = [
             (
@@ -362,16 +365,16 @@ mod tests {
             (&Exit::Exited { code: 247 }, "", "--memory"),
             (&Exit::Signaled { signal: 9 }, "", "--memory"),
         ];
-        for (exit, said, says) in table {
-            let failure = install("a:1", exit, said, false);
-            assert!(failure.message.contains(says), "{said} -> {failure}");
+        for (exit, output, expected) in table {
+            let failure = install("a:1", exit, output, false);
+            assert!(failure.message.contains(expected), "{output} -> {failure}");
             assert!(failure.message.contains("a:1"), "{failure}");
-            assert!(!failure.node_fault, "{said}");
+            assert!(!failure.node_fault, "{output}");
         }
     }
 
     #[test]
-    fn what_an_image_lacks_for_an_environment_is_no_fault_of_the_node() {
+    fn unsuitable_base_image_is_not_node_fault() {
         let table = [
             (
                 installer(
@@ -405,16 +408,16 @@ mod tests {
                 true,
             ),
         ];
-        for (failure, says, node_fault) in table {
-            assert!(failure.message.contains(says), "{failure}");
+        for (failure, expected, node_fault) in table {
+            assert!(failure.message.contains(expected), "{failure}");
             assert!(failure.message.contains("a:1"), "{failure}");
             assert_eq!(failure.node_fault, node_fault, "{failure}");
         }
     }
 
     #[test]
-    fn a_start_blames_the_node_but_for_what_the_run_or_its_image_brings() {
-        let of_node = [
+    fn start_failure_is_node_fault_unless_caused_by_run() {
+        let node_faults = [
             (
                 "could not select device driver \"\" with capabilities: [[gpu]]",
                 "container toolkit",
@@ -440,7 +443,7 @@ mod tests {
                 "cannot start the container",
             ),
         ];
-        let of_run = [
+        let user_faults = [
             (
                 "exec: \"python\": executable file not found in $PATH: unknown",
                 "cannot run the command",
@@ -481,11 +484,11 @@ mod tests {
             ),
             ("no command specified", "name a command"),
         ];
-        let of_node = of_node.map(|(message, says)| (message, says, true));
-        let of_run = of_run.map(|(message, says)| (message, says, false));
-        for (message, says, node_fault) in of_node.into_iter().chain(of_run) {
+        let node_faults = node_faults.map(|(message, expected)| (message, expected, true));
+        let user_faults = user_faults.map(|(message, expected)| (message, expected, false));
+        for (message, expected, node_fault) in node_faults.into_iter().chain(user_faults) {
             let failure = start(message);
-            assert!(failure.message.contains(says), "{message} -> {failure}");
+            assert!(failure.message.contains(expected), "{message} -> {failure}");
             assert_eq!(failure.node_fault, node_fault, "{message}");
         }
     }

@@ -1,9 +1,9 @@
 //! The engine's side of environment images: built, pushed, and removed in their time.
 
-use super::client::Engine;
-use super::errors::{ENGINE, away, is_absent, status, words};
+use super::client::Daemon;
+use super::errors::{DAEMON_REQUEST, error_message, is_not_found, status, unavailable};
 use super::{credentials, failures};
-use crate::labels::LABEL_BILL;
+use crate::labels::LABEL_SBOM;
 use agent_host::clock;
 use agent_host::crash_points::around;
 use agent_runtime::attempt::LaunchFailure;
@@ -20,12 +20,12 @@ use std::future::ready;
 use std::time::Duration;
 
 /// One that was wanted since is likely to be wanted again.
-const KEPT_AT_LEAST: Duration = Duration::from_secs(24 * 3600);
+const MIN_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Names that are told of: the newest are the likeliest to be asked for.
-const MOST_NAMES: usize = 200;
+const MAX_IMAGE_NAMES: usize = 200;
 /// How often an engine is asked to remove what is left over, and how long it is left alone in between.
-const PRUNES: usize = 40;
-const PAUSE: Duration = Duration::from_millis(250);
+const MAX_PRUNE_TRIES: usize = 40;
+const PRUNE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An image that lies on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) struct Image {
     /// Variables that it sets, `NAME=value`.
     pub(crate) environment: Vec<String>,
     /// It has the builder do something whenever an image is built on it, as whatever user.
-    pub(crate) commands_builds: bool,
+    pub(crate) has_onbuild: bool,
 }
 
 impl Image {
@@ -51,37 +51,37 @@ impl Image {
 
 /// Of images by how long nobody has wanted them, the last wanted first, those past the limit that nobody is likely to
 /// want again, or is about to start.
-pub(crate) fn surplus<T>(
-    known: impl IntoIterator<Item = (T, Duration)>,
+pub(crate) fn evictable<T>(
+    entries: impl IntoIterator<Item = (T, Duration)>,
     limit: usize,
 ) -> impl DoubleEndedIterator<Item = T> {
-    let past: Vec<(T, Duration)> = known.into_iter().skip(limit).collect();
-    let past = past.into_iter().filter(|(_, age)| *age > KEPT_AT_LEAST);
-    past.map(|(image, _)| image)
+    let excess: Vec<(T, Duration)> = entries.into_iter().skip(limit).collect();
+    let excess = excess.into_iter().filter(|(_, age)| *age > MIN_RETENTION);
+    excess.map(|(image, _)| image)
 }
 
 /// What `names` answers now and after each change. It ends when an answer fails, or no change can come any more: whoever
 /// waited for the next one could have an old list for days.
-pub(crate) fn listed<Names, Answer>(
+pub(crate) fn watch_names<Names, Fut>(
     changes: impl Stream<Item = ()>,
     names: Names,
 ) -> impl Stream<Item = BTreeSet<String>>
 where
-    Names: Fn() -> Answer,
-    Answer: Future<Output = Result<BTreeSet<String>, LaunchFailure>>,
+    Names: Fn() -> Fut,
+    Fut: Future<Output = Result<BTreeSet<String>, LaunchFailure>>,
 {
-    let answers = stream::iter([()]).chain(changes).then(move |()| names());
-    answers.scan((), |_, answer| {
-        if let Err(error) = &answer {
+    let responses = stream::iter([()]).chain(changes).then(move |()| names());
+    responses.scan((), |_, response| {
+        if let Err(error) = &response {
             tracing::debug!(%error, "it is not known which images are here");
         }
-        ready(answer.ok())
+        ready(response.ok())
     })
 }
 
 /// What is to be built.
 #[derive(Debug)]
-pub(crate) struct Build<'a> {
+pub(crate) struct BuildRequest<'a> {
     pub(crate) name: &'a str,
     /// The image that was named, for messages.
     pub(crate) base: &'a str,
@@ -89,37 +89,40 @@ pub(crate) struct Build<'a> {
     pub(crate) labels: BTreeMap<String, String>,
 }
 
-impl Engine {
+impl Daemon {
     /// The image, if it lies on this node.
     pub(crate) async fn image(&self, name: &str) -> Result<Option<Image>, LaunchFailure> {
-        let _place = around(ENGINE, "inspect an image");
-        let found = match self.client().inspect_image(name).await {
-            Ok(found) => found,
-            Err(error) if is_absent(&error) => return Ok(None),
+        let _crash_point = around(DAEMON_REQUEST, "inspect an image");
+        let info = match self.client().inspect_image(name).await {
+            Ok(info) => info,
+            Err(error) if is_not_found(&error) => return Ok(None),
             // A name that is no name is refused as a bad request.
             Err(error) if status(&error) == Some(400) => {
-                return Err(failures::pull(name, &words(error)));
+                return Err(failures::pull(name, &error_message(error)));
             }
-            Err(error) => return Err(away(error)),
+            Err(error) => return Err(unavailable(error)),
         };
-        let is_from_registry = self.ability().store.is_from_registry(name, &found);
-        let id = found.id.unwrap_or_default();
-        let digests = found.repo_digests.unwrap_or_default().into_iter();
+        let is_from_registry = self.capabilities().store.is_from_registry(name, &info);
+        let id = info.id.unwrap_or_default();
+        let digests = info.repo_digests.unwrap_or_default().into_iter();
         let digests = digests.filter_map(|name| Some(name.split_once('@')?.1.to_owned()));
         Ok(Some(Image {
             digests: digests.collect(),
             is_from_registry,
             id,
-            commands_builds: found.config.as_ref().is_some_and(|own| {
-                let commands = own.on_build.as_deref();
+            has_onbuild: info.config.as_ref().is_some_and(|config| {
+                let commands = config.on_build.as_deref();
                 commands.is_some_and(|commands| !commands.is_empty())
             }),
-            environment: found.config.and_then(|own| own.env).unwrap_or_default(),
+            environment: info
+                .config
+                .and_then(|config| config.env)
+                .unwrap_or_default(),
         }))
     }
 
     /// Builds an image, for which nothing is run. Dropping the future ends the build.
-    pub(crate) async fn build(&self, build: Build<'_>) -> Result<(), LaunchFailure> {
+    pub(crate) async fn build(&self, build: BuildRequest<'_>) -> Result<(), LaunchFailure> {
         let options = BuildImageOptionsBuilder::default()
             .t(build.name)
             .labels(&build.labels.into_iter().collect::<HashMap<_, _>>())
@@ -129,32 +132,34 @@ impl Engine {
             .nocache(true)
             .build();
         let context = body_full(build.context.into());
-        let _place = around(ENGINE, "build an image");
-        let mut answers = std::pin::pin!(self.client().build_image(options, None, Some(context)));
-        while let Some(answer) = answers.next().await {
-            match answer {
+        let _crash_point = around(DAEMON_REQUEST, "build an image");
+        let mut responses = std::pin::pin!(self.client().build_image(options, None, Some(context)));
+        while let Some(response) = responses.next().await {
+            match response {
                 Ok(_) => {}
-                Err(error) if status(&error).is_some() || is_told(&error) => {
-                    return Err(failures::build(build.base, &words(error)));
+                Err(error) if status(&error).is_some() || is_stream_error(&error) => {
+                    return Err(failures::build(build.base, &error_message(error)));
                 }
-                Err(error) => return Err(away(error)),
+                Err(error) => return Err(unavailable(error)),
             }
         }
         Ok(())
     }
 
     /// Removes the images with all of these labels that have no name, and that nothing is built on.
-    pub(crate) async fn remove_nameless(&self, labels: &[String]) -> Result<(), LaunchFailure> {
+    pub(crate) async fn prune_dangling(&self, labels: &[String]) -> Result<(), LaunchFailure> {
         let filters = HashMap::from([("label", labels.to_vec())]);
         let options = PruneImagesOptionsBuilder::default()
             .filters(&filters)
             .build();
-        let _place = around(ENGINE, "remove what a build left");
-        for _ in 0..PRUNES {
+        let _crash_point = around(DAEMON_REQUEST, "remove what a build left");
+        for _ in 0..MAX_PRUNE_TRIES {
             match self.client().prune_images(Some(options.clone())).await {
                 // An engine does one at a time, and somebody else's is under way.
-                Err(error) if status(&error) == Some(409) => tokio::time::sleep(PAUSE).await,
-                pruned => return pruned.map(|_| ()).map_err(away),
+                Err(error) if status(&error) == Some(409) => {
+                    tokio::time::sleep(PRUNE_RETRY_INTERVAL).await
+                }
+                pruned => return pruned.map(|_| ()).map_err(unavailable),
             }
         }
         Err(LaunchFailure::node(
@@ -165,28 +170,28 @@ impl Engine {
     /// Gives an image to the registry that its name begins with.
     pub(crate) async fn push(&self, repository: &str, tag: &str) -> Result<(), LaunchFailure> {
         let options = PushImageOptionsBuilder::default().tag(tag).build();
-        let login = credentials::of(repository, self.logins.clone()).await;
-        let _place = around(ENGINE, "push an image");
-        let mut answers =
+        let login = credentials::for_image(repository, self.credentials_file.clone()).await;
+        let _crash_point = around(DAEMON_REQUEST, "push an image");
+        let mut responses =
             std::pin::pin!(self.client().push_image(repository, Some(options), login));
-        while let Some(answer) = answers.next().await {
-            answer.map_err(|error| LaunchFailure::node(words(error)))?;
+        while let Some(response) = responses.next().await {
+            response.map_err(|error| LaunchFailure::node(error_message(error)))?;
         }
         Ok(())
     }
 
     /// Names of the images that lie here, by tag and by digest. What was built here for runs is no run's to ask for.
     pub(crate) async fn image_names(&self) -> Result<BTreeSet<String>, LaunchFailure> {
-        let _place = around(ENGINE, "tell which images it has");
+        let _crash_point = around(DAEMON_REQUEST, "tell which images it has");
         let images = self.client().list_images(None::<ListImagesOptions>).await;
-        let mut images = images.map_err(away)?;
+        let mut images = images.map_err(unavailable)?;
         images.sort_by_key(|image| Reverse(image.created));
-        images.retain(|image| !image.labels.contains_key(LABEL_BILL));
+        images.retain(|image| !image.labels.contains_key(LABEL_SBOM));
         let names = images
             .into_iter()
             .flat_map(|image| image.repo_tags.into_iter().chain(image.repo_digests))
             .filter(|name| !name.contains("<none>"));
-        Ok(names.take(MOST_NAMES).collect())
+        Ok(names.take(MAX_IMAGE_NAMES).collect())
     }
 
     /// Something for each image that comes, goes or is named; the end when the engine is gone.
@@ -196,17 +201,17 @@ impl Engine {
         let since = (clock::now().wall_us / 1_000_000).to_string();
         let options = EventsOptionsBuilder::default();
         let options = options.filters(&filters).since(&since).build();
-        let _place = around(ENGINE, "tell when images change");
+        let _crash_point = around(DAEMON_REQUEST, "tell when images change");
         let events = self.client().events(Some(options));
         events.take_while(|event| ready(event.is_ok())).map(drop)
     }
 
     /// Name and age of the images with a label.
-    pub(crate) async fn labelled(
+    pub(crate) async fn images_with_label(
         &self,
         label: &str,
     ) -> Result<Vec<(String, Duration)>, LaunchFailure> {
-        let _place = around(ENGINE, "list images");
+        let _crash_point = around(DAEMON_REQUEST, "list images");
         let filters = HashMap::from([("label", vec![label.to_owned()])]);
         let options = ListImagesOptionsBuilder::default()
             .filters(&filters)
@@ -215,22 +220,22 @@ impl Engine {
             .client()
             .list_images(Some(options))
             .await
-            .map_err(away)?;
+            .map_err(unavailable)?;
         let now = Duration::from_micros(clock::now().wall_us);
-        let known = images.into_iter().filter_map(|image| {
+        let entries = images.into_iter().filter_map(|image| {
             let created = Duration::from_secs(u64::try_from(image.created).ok()?);
             let name = image.repo_tags.into_iter().next()?;
             Some((name, now.saturating_sub(created)))
         });
-        Ok(known.collect())
+        Ok(entries.collect())
     }
 
     /// Removes an image that has lost its last name to another, unless a container uses it.
-    pub(crate) async fn remove_unnamed(&self, id: &str) -> Result<(), LaunchFailure> {
-        let _place = around(ENGINE, "inspect an image");
-        let found = self.client().inspect_image(id).await;
-        let is_unnamed = found.is_ok_and(|found| found.repo_tags.unwrap_or_default().is_empty());
-        if is_unnamed {
+    pub(crate) async fn remove_if_untagged(&self, id: &str) -> Result<(), LaunchFailure> {
+        let _crash_point = around(DAEMON_REQUEST, "inspect an image");
+        let info = self.client().inspect_image(id).await;
+        let is_untagged = info.is_ok_and(|info| info.repo_tags.unwrap_or_default().is_empty());
+        if is_untagged {
             self.remove_image(id).await?;
         }
         Ok(())
@@ -238,22 +243,22 @@ impl Engine {
 
     /// Removes an image, unless a container uses it; whether it is gone.
     pub(crate) async fn remove_image(&self, name: &str) -> Result<bool, LaunchFailure> {
-        let _place = around(ENGINE, "remove an image");
+        let _crash_point = around(DAEMON_REQUEST, "remove an image");
         let removed = self
             .client()
             .remove_image(name, None::<RemoveImageOptions>, None)
             .await;
         match removed {
             Ok(_) => Ok(true),
-            Err(error) if is_absent(&error) => Ok(true),
+            Err(error) if is_not_found(&error) => Ok(true),
             Err(error) if status(&error) == Some(409) => Ok(false),
-            Err(error) => Err(away(error)),
+            Err(error) => Err(unavailable(error)),
         }
     }
 }
 
 /// Whether the engine itself says what went wrong, in the stream of a build.
-fn is_told(error: &Error) -> bool {
+fn is_stream_error(error: &Error) -> bool {
     matches!(error, Error::DockerStreamError { .. })
 }
 
@@ -263,19 +268,19 @@ mod tests {
     use std::cell::Cell;
 
     #[tokio::test]
-    async fn after_a_list_of_images_that_failed_nobody_waits_for_the_next_change() {
+    async fn image_watch_ends_when_listing_fails() {
         // One image comes, and then none for days.
         let changes = stream::iter([()]).chain(stream::pending());
-        let here = BTreeSet::from(["a:1".to_owned()]);
-        let asked = Cell::new(0);
+        let local = BTreeSet::from(["a:1".to_owned()]);
+        let calls = Cell::new(0);
         let names = || {
-            asked.set(asked.get() + 1);
-            ready(match asked.get() {
-                1 => Ok(here.clone()),
+            calls.set(calls.get() + 1);
+            ready(match calls.get() {
+                1 => Ok(local.clone()),
                 _ => Err(LaunchFailure::node("the engine does not answer")),
             })
         };
-        let told: Vec<_> = listed(changes, names).collect().await;
-        assert_eq!((told, asked.get()), (vec![here.clone()], 2));
+        let lists: Vec<_> = watch_names(changes, names).collect().await;
+        assert_eq!((lists, calls.get()), (vec![local.clone()], 2));
     }
 }

@@ -10,45 +10,48 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Settings of a containerd that the engine has started itself, beside its socket.
-const ENGINES_OWN: &str = "containerd.toml";
+const MANAGED_CONFIG: &str = "containerd.toml";
 /// Settings of one that is a service of the machine, and its folder where they name none
 /// (<https://github.com/containerd/containerd/blob/main/docs/ops.md>).
-const SETTINGS: &str = "/etc/containerd/config.toml";
-const USUAL_FOLDER: &str = "/var/lib/containerd";
+const SYSTEM_CONFIG: &str = "/etc/containerd/config.toml";
+const DEFAULT_ROOT: &str = "/var/lib/containerd";
 /// Docker Hub, as engines write the names of its images in full.
-const HUB: &str = "docker.io";
+const DOCKER_HUB: &str = "docker.io";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Store {
+pub(crate) struct ImageStore {
     /// Folders with images, and with what containers write.
     pub(crate) folders: Vec<PathBuf>,
     /// Whether containerd keeps the images.
-    is_containerds: bool,
+    uses_containerd: bool,
 }
 
-impl Store {
+impl ImageStore {
     /// Of the engine that answers `GET /info` so.
-    pub(crate) fn of(about: &SystemInfo) -> Self {
-        Self::with_settings(about, Path::new(SETTINGS))
+    pub(crate) fn from_info(info: &SystemInfo) -> Self {
+        Self::with_settings(info, Path::new(SYSTEM_CONFIG))
     }
 
-    fn with_settings(about: &SystemInfo, settings: &Path) -> Self {
-        let mut status = about.driver_status.iter().flatten().map(Vec::as_slice);
-        let is_containerds = status.any(|pair| {
+    fn with_settings(info: &SystemInfo, settings: &Path) -> Self {
+        let mut status = info.driver_status.iter().flatten().map(Vec::as_slice);
+        let uses_containerd = status.any(|pair| {
             matches!(pair, [name, value] if name == "driver-type" && value.starts_with("io.containerd."))
         });
-        let own = about.docker_root_dir.iter().map(PathBuf::from);
+        let own = info.docker_root_dir.iter().map(PathBuf::from);
         let mut folders: Vec<PathBuf> = own.filter(|folder| folder.is_absolute()).collect();
-        if is_containerds {
-            let containerd = about.containerd.as_ref();
+        if uses_containerd {
+            let containerd = info.containerd.as_ref();
             let socket = containerd.and_then(|containerd| containerd.address.as_deref());
-            let engines_own = socket.map(|socket| Path::new(socket).with_file_name(ENGINES_OWN));
-            let engines_own = engines_own.filter(|file| file.exists());
-            folders.push(folder_in(engines_own.as_deref().unwrap_or(settings)));
+            let managed_config =
+                socket.map(|socket| Path::new(socket).with_file_name(MANAGED_CONFIG));
+            let managed_config = managed_config.filter(|file| file.exists());
+            folders.push(containerd_root(
+                managed_config.as_deref().unwrap_or(settings),
+            ));
         }
         Self {
             folders,
-            is_containerds,
+            uses_containerd,
         }
     }
 
@@ -64,37 +67,37 @@ impl Store {
         let Some(repository) = full_repository(name) else {
             return false;
         };
-        let is_its = |other: &str| full_repository(other).as_ref() == Some(&repository);
-        if self.is_containerds {
+        let is_same_repository = |other: &str| full_repository(other).as_ref() == Some(&repository);
+        if self.uses_containerd {
             // Engines before 29.2 do not say it: what is not known to be a registry's is taken for this node's own.
             let identity = image.identity.as_ref();
             let mut pulled = identity
                 .and_then(|one| one.pull.as_ref())
                 .into_iter()
                 .flatten();
-            pulled.any(|from| from.repository.as_deref().is_some_and(is_its))
+            pulled.any(|from| from.repository.as_deref().is_some_and(is_same_repository))
         } else {
             let mut digests = image.repo_digests.iter().flatten();
-            digests.any(|digest| is_its(digest))
+            digests.any(|digest| is_same_repository(digest))
         }
     }
 }
 
 /// Where containerd keeps its data by these settings.
-fn folder_in(settings: &Path) -> PathBuf {
+fn containerd_root(settings: &Path) -> PathBuf {
     let text = fs::read_to_string(settings).unwrap_or_default();
     let settings: toml::Table = text.parse().unwrap_or_default();
     let folder = settings.get("root").and_then(toml::Value::as_str);
     folder
         .filter(|folder| !folder.is_empty())
-        .unwrap_or(USUAL_FOLDER)
+        .unwrap_or(DEFAULT_ROOT)
         .into()
 }
 
 /// The repository of a name with its registry in front: `docker.io/library/python` of `python:3.12`.
 fn full_repository(name: &str) -> Option<String> {
     let name = ImageName::parse(name)?;
-    if !is_on_hub(&name) {
+    if !is_on_docker_hub(&name) {
         return Some(name.repository.to_owned());
     }
     let path = match name.registry() {
@@ -102,12 +105,12 @@ fn full_repository(name: &str) -> Option<String> {
         None => name.repository,
     };
     let library = if path.contains('/') { "" } else { "library/" };
-    Some(format!("{HUB}/{library}{path}"))
+    Some(format!("{DOCKER_HUB}/{library}{path}"))
 }
 
 /// Whether a name leads to Docker Hub.
-pub(crate) fn is_on_hub(name: &ImageName<'_>) -> bool {
-    matches!(name.registry(), None | Some(HUB | "index.docker.io"))
+pub(crate) fn is_on_docker_hub(name: &ImageName<'_>) -> bool {
+    matches!(name.registry(), None | Some(DOCKER_HUB | "index.docker.io"))
 }
 
 #[cfg(test)]
@@ -116,13 +119,13 @@ mod tests {
     use serde_json::json;
 
     /// What an engine answers to `GET /info`: 29 as newly installed, or one that was upgraded.
-    fn store(driver_status: serde_json::Value, socket: &Path, settings: &Path) -> Store {
-        let about = json!({
+    fn store(driver_status: serde_json::Value, socket: &Path, settings: &Path) -> ImageStore {
+        let info = json!({
             "DockerRootDir": "/var/lib/docker",
             "DriverStatus": driver_status,
             "Containerd": {"Address": socket},
         });
-        Store::with_settings(&serde_json::from_value(about).unwrap(), settings)
+        ImageStore::with_settings(&serde_json::from_value(info).unwrap(), settings)
     }
 
     fn by_containerd() -> serde_json::Value {
@@ -130,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn images_that_containerd_keeps_lie_where_its_settings_say() {
+    fn reads_containerd_root_from_its_config() {
         let machine = tempfile::tempdir().unwrap();
         let settings = machine.path().join("config.toml");
         let socket = machine.path().join("containerd.sock");
@@ -143,7 +146,7 @@ mod tests {
         assert_eq!(folders(old), std::slice::from_ref(&docker));
         assert_eq!(
             folders(by_containerd()),
-            [docker.clone(), USUAL_FOLDER.into()]
+            [docker.clone(), DEFAULT_ROOT.into()]
         );
         fs::write(
             &settings,
@@ -156,7 +159,7 @@ mod tests {
         );
         // The engine has started one of its own, and tells it where to keep things.
         let own = "root = '/var/lib/docker/containerd/daemon'\n";
-        fs::write(machine.path().join(ENGINES_OWN), own).unwrap();
+        fs::write(machine.path().join(MANAGED_CONFIG), own).unwrap();
         assert_eq!(
             folders(by_containerd()),
             [docker, "/var/lib/docker/containerd/daemon".into()]
@@ -164,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_that_was_built_or_renamed_here_is_no_registrys() {
+    fn built_or_retagged_image_is_not_from_registry() {
         let nowhere = Path::new("/nowhere/containerd.sock");
         let new = store(by_containerd(), nowhere, nowhere);
         let old = store(json!([]), nowhere, nowhere);

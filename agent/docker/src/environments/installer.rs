@@ -4,8 +4,8 @@
 
 use super::sources::{NOBODY, Sources};
 use crate::container::spec::{self, Limits};
-use crate::daemon::client::{Disposable, Engine, Life};
-use crate::daemon::errors::{ENGINE, away, rejected};
+use crate::daemon::client::{ContainerGuard, ContainerStatus, Daemon};
+use crate::daemon::errors::{DAEMON_REQUEST, rejected, unavailable};
 use crate::daemon::failures;
 use crate::daemon::images::Image;
 use crate::network::isolation;
@@ -25,11 +25,11 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Where it works.
-const FOLDER: &str = "/opt/platform";
+const WORKING_FOLDER: &str = "/opt/platform";
 /// How much of its output goes into the message.
 const TAIL_BYTES: usize = 2048;
 /// What the engine may take to keep what was installed: frameworks for GPUs have gigabytes.
-const KEEP_WITHIN: Duration = Duration::from_secs(1800);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// What is installed, and on what.
 #[derive(Debug)]
@@ -50,12 +50,14 @@ pub(crate) struct Installation<'a> {
 }
 
 impl Installation<'_> {
-    fn container(&self, network: &str, engine: &Engine) -> ContainerCreateBody {
-        let own = self.base.environment.iter();
-        let own: Vec<&str> = own.filter_map(|one| Some(one.split_once('=')?.0)).collect();
+    fn container(&self, network: &str, daemon: &Daemon) -> ContainerCreateBody {
+        let image_variables = self.base.environment.iter();
+        let image_variables: Vec<&str> = image_variables
+            .filter_map(|one| Some(one.split_once('=')?.0))
+            .collect();
         let variables = self.variables.clone().into_iter();
-        let variables = variables.filter(|(name, _)| !own.contains(&name.as_str()));
-        let variables = variables.chain(spec::told_to_nvidia(&[]));
+        let variables = variables.filter(|(name, _)| !image_variables.contains(&name.as_str()));
+        let variables = variables.chain(spec::nvidia_variables(&[]));
         let command = ["python3", "install.py"].map(str::to_owned).into_iter();
         let arguments = self.sources.map(|sources| sources.arguments.clone());
         let command = command.chain(arguments.unwrap_or_default());
@@ -67,22 +69,22 @@ impl Installation<'_> {
                     .map(|(name, value)| format!("{name}={value}"))
                     .collect(),
             ),
-            working_dir: Some(FOLDER.to_owned()),
+            working_dir: Some(WORKING_FOLDER.to_owned()),
             user: Some(format!("{NOBODY}:{NOBODY}")),
             labels: Some(self.labels.clone()),
-            healthcheck: Some(spec::health(None)),
+            healthcheck: Some(spec::health_check(None)),
             host_config: Some(HostConfig {
                 network_mode: Some(network.to_owned()),
                 // Only then the engine itself says that there is no Python.
                 init: Some(false),
-                ..spec::held(self.limits, &engine.ability())
+                ..spec::sandbox_config(self.limits, &daemon.capabilities())
             }),
             ..ContainerCreateBody::default()
         }
     }
 }
 
-impl Engine {
+impl Daemon {
     /// Installs packages, with all that is said meanwhile in the run's log, and answers the id of an image that has them
     /// and whatever the installer was told. Dropping the future ends it.
     pub(crate) async fn install(
@@ -93,36 +95,39 @@ impl Engine {
             attempt, limits, ..
         } = installation;
         let image = attempt.assignment.workload.image.as_str();
-        let refused = |error| rejected(error, |message| failures::installer(image, message));
-        let network = spec::network_alone(&attempt.assignment, &self.ability());
+        let start_error = |error| rejected(error, |message| failures::installer(image, message));
+        let network = spec::single_node_network(&attempt.assignment, &self.capabilities());
         let body = installation.container(network, self);
-        let _place = around(ENGINE, "install packages");
+        let _crash_point = around(DAEMON_REQUEST, "install packages");
         let created = self.client().create_container(None, body).await;
-        let installer = Disposable::new(self, created.map_err(refused)?.id);
+        let installer = ContainerGuard::new(self, created.map_err(start_error)?.id);
         let id = installer.id();
         let sources = installation
             .sources
             .map(|sources| ("/", sources.archive.clone()));
-        for (folder, archive) in [(FOLDER, installation.archive)].into_iter().chain(sources) {
+        for (folder, archive) in [(WORKING_FOLDER, installation.archive)]
+            .into_iter()
+            .chain(sources)
+        {
             let folder = UploadToContainerOptionsBuilder::default().path(folder);
             let archive = body_full(archive.into());
-            let laid_out = self
+            let upload = self
                 .client()
                 .upload_to_container(id, Some(folder.build()), archive);
-            laid_out.await.map_err(refused)?;
+            upload.await.map_err(start_error)?;
         }
         let started = self.client().start_container(id, None).await;
-        started.map_err(refused)?;
+        started.map_err(start_error)?;
         if network == spec::BRIDGE
             && let Some(found) = self.find(id).await?
             && let Err(why) = isolation::isolate(found.process).await
         {
             tracing::debug!(%why, "what is installed on an image reaches other containers");
         }
-        let said = self.note_output(id, &attempt.log()).await?;
+        let tail = self.copy_output(id, &attempt.log()).await?;
         self.wait(id).await;
         let found = self.find(id).await?;
-        let ended = found.filter(|one| one.life == Life::Ended);
+        let ended = found.filter(|one| one.lifecycle == ContainerStatus::Ended);
         let (Some(ended), false) = (ended, self.has_stopped(id).await?) else {
             return Err(LaunchFailure::node(
                 "the container engine was stopped while packages were installed",
@@ -131,37 +136,36 @@ impl Engine {
         let exit = ended.exit(limits.memory_mib);
         if exit != (Exit::Exited { code: 0 }) {
             // Asked while all that was installed is still there.
-            let is_full = self.ability().store.full_folder().is_some();
-            let failure = failures::install(image, &exit, said.trim(), is_full);
+            let is_full = self.capabilities().store.full_folder().is_some();
+            let failure = failures::install(image, &exit, tail.trim(), is_full);
             return Err(match network {
-                "none" => {
-                    failure.about("this node's engine has no bridge, and containers no network")
-                }
+                "none" => failure
+                    .with_prefix("this node's engine has no bridge, and containers no network"),
                 _ => failure,
             });
         }
-        let keeping = self.client().clone().with_timeout(KEEP_WITHIN);
+        let client = self.client().clone().with_timeout(COMMIT_TIMEOUT);
         let options = CommitContainerOptionsBuilder::default().container(id);
-        let kept = keeping.commit_container(options.build(), ContainerConfig::default());
+        let commit = client.commit_container(options.build(), ContainerConfig::default());
         let failed = |error| rejected(error, |message| failures::build(image, message));
-        Ok(kept.await.map_err(failed)?.id)
+        Ok(commit.await.map_err(failed)?.id)
     }
 
     /// Adds all that a container writes to a log, and answers the end of it.
-    async fn note_output(&self, id: &str, log: &Path) -> Result<String, LaunchFailure> {
-        let unwritten = |error: io::Error| storage_failure(log, &error);
+    async fn copy_output(&self, id: &str, log: &Path) -> Result<String, LaunchFailure> {
+        let write_error = |error: io::Error| storage_failure(log, &error);
         let file = OpenOptions::new().create(true).append(true).open(log);
-        let mut file = file.map_err(unwritten)?;
+        let mut file = file.map_err(write_error)?;
         let options = LogsOptionsBuilder::default().stdout(true).stderr(true);
         let options = options.follow(true).build();
         let mut output = std::pin::pin!(self.client().logs(id, Some(options)));
-        let mut said = String::new();
-        while let Some(piece) = output.next().await {
-            let piece = piece.map_err(away)?.into_bytes();
-            file.write_all(&piece).map_err(unwritten)?;
-            said.push_str(&String::from_utf8_lossy(&piece));
-            said.drain(..said.ceil_char_boundary(said.len().saturating_sub(TAIL_BYTES)));
+        let mut tail = String::new();
+        while let Some(chunk) = output.next().await {
+            let chunk = chunk.map_err(unavailable)?.into_bytes();
+            file.write_all(&chunk).map_err(write_error)?;
+            tail.push_str(&String::from_utf8_lossy(&chunk));
+            tail.drain(..tail.ceil_char_boundary(tail.len().saturating_sub(TAIL_BYTES)));
         }
-        Ok(said)
+        Ok(tail)
     }
 }

@@ -1,8 +1,8 @@
 //! Reads the package versions that `install.py` has written into an environment image.
 
-use crate::daemon::client::{Disposable, Engine};
-use crate::labels::Place;
-use agent_runtime::python::packages::Installed;
+use crate::daemon::client::{ContainerGuard, Daemon};
+use crate::labels::Owner;
+use agent_runtime::python::packages::InstalledPackages;
 use bollard::models::ContainerCreateBody;
 use bollard::query_parameters::DownloadFromContainerOptionsBuilder;
 use futures::StreamExt as _;
@@ -18,22 +18,22 @@ const MAX_CACHED: usize = 128;
 
 /// Package versions by image id, cached because reading them takes a container.
 #[derive(Debug, Default)]
-pub(super) struct ImagePackages(Mutex<BTreeMap<String, Installed>>);
+pub(super) struct ImagePackages(Mutex<BTreeMap<String, InstalledPackages>>);
 
 impl ImagePackages {
     /// None if the image is not on this node or cannot be read.
     pub(super) async fn get(
         &self,
-        engine: &Engine,
-        place: &Place,
+        daemon: &Daemon,
+        owner: &Owner,
         image: &str,
-    ) -> Option<Installed> {
-        let id = engine.image(image).await.ok()??.id;
+    ) -> Option<InstalledPackages> {
+        let id = daemon.image(image).await.ok()??.id;
         let mut cached = self.0.lock().await;
         if let Some(installed) = cached.get(&id) {
             return Some(installed.clone());
         }
-        let installed = read(engine, place, &id)
+        let installed = read(daemon, owner, &id)
             .await
             .inspect_err(|error| tracing::warn!(image, %error, "cannot read the package versions"))
             .ok()?;
@@ -46,17 +46,17 @@ impl ImagePackages {
 }
 
 /// Docker copies files only out of containers. This one is never started.
-async fn read(engine: &Engine, place: &Place, image: &str) -> io::Result<Installed> {
+async fn read(daemon: &Daemon, owner: &Owner, image: &str) -> io::Result<InstalledPackages> {
     let body = ContainerCreateBody {
         image: Some(image.to_owned()),
         entrypoint: Some(vec!["true".to_owned()]),
-        labels: Some([place.label()].into()),
+        labels: Some([owner.label()].into()),
         network_disabled: Some(true),
         ..ContainerCreateBody::default()
     };
-    let client = engine.client();
+    let client = daemon.client();
     let created = client.create_container(None, body).await;
-    let container = Disposable::new(engine, created.map_err(io::Error::other)?.id);
+    let container = ContainerGuard::new(daemon, created.map_err(io::Error::other)?.id);
     let options = DownloadFromContainerOptionsBuilder::default()
         .path(FILE)
         .build();
@@ -69,7 +69,7 @@ async fn read(engine: &Engine, place: &Place, image: &str) -> io::Result<Install
         }
     }
     // If this fails, dropping the container retries in the background.
-    let _ = engine.remove(container.id()).await;
+    let _ = daemon.remove(container.id()).await;
     let mut archive = tar::Archive::new(archive.as_slice());
     let file = archive.entries()?.next().ok_or(io::ErrorKind::NotFound)??;
     Ok(serde_json::from_reader(file)?)

@@ -2,7 +2,7 @@
 //! on every node.
 
 use super::sources::{NOBODY, Sources, add};
-use crate::labels::LABEL_BILL;
+use crate::labels::LABEL_SBOM;
 use agent_runtime::attempt::{Attempt, LaunchFailure};
 use agent_runtime::python::indexes;
 use agent_runtime::python::requirements::{CONSTRAINTS, Requirements};
@@ -12,17 +12,17 @@ use std::io;
 use tar::Builder;
 
 /// Makes the environment.
-const INSTALL: &str = include_str!("install.py");
+const INSTALL_SCRIPT: &str = include_str!("install.py");
 /// Where packages are installed, and nowhere else: by whom, and for which environment.
 const LABEL_INSTALLER: &str = "platform.installer";
 const LABEL_INSTALLS: &str = "platform.installs";
-const BILL: &str = "/opt/platform/environment/bill-of-materials.cdx.json";
+const SBOM_PATH: &str = "/opt/platform/environment/bill-of-materials.cdx.json";
 /// Where the installer works.
-const CERTIFICATES: &str = "certificates.pem";
+const CA_BUNDLE_FILE: &str = "certificates.pem";
 
 /// Settings of pip that say where packages come from and how they are reached. Its others name folders of this
 /// machine, or change what a list of requirements means.
-const SETTINGS_OF_PIP: [&str; 10] = [
+const PIP_VARIABLES: [&str; 10] = [
     "PIP_DEFAULT_TIMEOUT",
     "PIP_EXTRA_INDEX_URL",
     "PIP_FIND_LINKS",
@@ -34,7 +34,7 @@ const SETTINGS_OF_PIP: [&str; 10] = [
     "PIP_RETRIES",
     "PIP_TRUSTED_HOST",
 ];
-const PROXIES: [&str; 8] = [
+const PROXY_VARIABLES: [&str; 8] = [
     "HTTPS_PROXY",
     "HTTP_PROXY",
     "NO_PROXY",
@@ -50,7 +50,7 @@ pub(super) fn variables(
 ) -> BTreeMap<String, String> {
     environment
         .filter(|(name, _)| {
-            SETTINGS_OF_PIP.contains(&name.as_str()) || PROXIES.contains(&name.as_str())
+            PIP_VARIABLES.contains(&name.as_str()) || PROXY_VARIABLES.contains(&name.as_str())
         })
         .map(|(name, value)| {
             if name != "PIP_FIND_LINKS" {
@@ -82,7 +82,7 @@ impl Recipe {
         requirements: &Requirements,
         attempt: &Attempt,
     ) -> Result<Self, LaunchFailure> {
-        let sources = Sources::of(requirements, attempt)?;
+        let sources = Sources::collect(requirements, attempt)?;
         let mut lines: Vec<String> = match &sources {
             Some(sources) => vec![format!("-r {}", sources.list)],
             None => {
@@ -109,7 +109,7 @@ impl Recipe {
         let dockerfile = self.dockerfile("");
         let mut hasher = Sha256::new();
         let files = self.files.iter().map(|(_, content)| content.as_str());
-        for part in [dockerfile.as_str(), INSTALL, &self.requirements]
+        for part in [dockerfile.as_str(), INSTALL_SCRIPT, &self.requirements]
             .into_iter()
             .chain(files)
         {
@@ -123,7 +123,7 @@ impl Recipe {
     }
 
     /// By which the images are found in which an agent has installed packages.
-    pub(super) fn installers(&self, agent: &str) -> [(String, String); 2] {
+    pub(super) fn installer_labels(&self, agent: &str) -> [(String, String); 2] {
         [
             (LABEL_INSTALLER.to_owned(), agent.to_owned()),
             (LABEL_INSTALLS.to_owned(), self.digest()),
@@ -160,7 +160,7 @@ impl Recipe {
         let mut archive = Builder::new(Vec::new());
         // Made here, or it could not write to it.
         add(&mut archive, "environment/", b"")?;
-        add(&mut archive, "install.py", INSTALL.as_bytes())?;
+        add(&mut archive, "install.py", INSTALL_SCRIPT.as_bytes())?;
         add(
             &mut archive,
             "requirements.txt",
@@ -170,8 +170,8 @@ impl Recipe {
             add(&mut archive, name, content.as_bytes())?;
         }
         if let Some(certificates) = certificates {
-            add(&mut archive, CERTIFICATES, certificates)?;
-            let path = format!("/opt/platform/{CERTIFICATES}");
+            add(&mut archive, CA_BUNDLE_FILE, certificates)?;
+            let path = format!("/opt/platform/{CA_BUNDLE_FILE}");
             variables.insert("PIP_CERT".to_owned(), path);
         }
         Ok((archive.into_inner()?, variables))
@@ -185,7 +185,7 @@ impl Recipe {
             ("org.opencontainers.image.version", &digest),
             ("org.opencontainers.image.base.name", base),
             ("org.opencontainers.image.base.digest", base_digest),
-            (LABEL_BILL, BILL),
+            (LABEL_SBOM, SBOM_PATH),
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .into()
@@ -218,13 +218,13 @@ mod tests {
         new(base, &requirements(text))
     }
 
-    fn named(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    fn string_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         pairs.iter().map(owned).collect()
     }
 
     #[test]
-    fn an_image_is_named_by_its_base_and_its_requirements_alone() {
+    fn digest_depends_only_on_base_and_requirements() {
         let one = recipe("sha256:aa", "numpy\n").digest();
         assert_eq!(one.len(), 32);
         assert_eq!(one, recipe("sha256:aa", "numpy\r\n").digest());
@@ -238,7 +238,7 @@ mod tests {
     }
 
     /// Of a run with these files.
-    fn of_folder(files: &[(&str, &str)]) -> Result<Recipe, LaunchFailure> {
+    fn recipe_with_files(files: &[(&str, &str)]) -> Result<Recipe, LaunchFailure> {
         let folder = tempfile::tempdir().unwrap();
         let mut attempt = attempt(folder.path(), 1, "a:1", &["true"]);
         attempt.assignment.workload.requirements_path = "requirements.txt".to_owned();
@@ -247,14 +247,13 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        let requirements = Requirements::of(&attempt)?.unwrap();
+        let requirements = Requirements::load(&attempt)?.unwrap();
         Recipe::new("sha256:aa", &requirements, &attempt)
     }
 
     #[test]
-    fn an_image_is_also_named_by_what_its_requirements_refer_to_but_not_by_code_that_each_run_brings()
-     {
-        let digest = |files: &[(&str, &str)]| of_folder(files).unwrap().digest();
+    fn digest_covers_referenced_files_but_not_python_sources() {
+        let digest = |files: &[(&str, &str)]| recipe_with_files(files).unwrap().digest();
         let list = ("requirements.txt", "-r base.txt\n.\n");
         let project = ("pyproject.toml", "[project]\nname = 'own'\n");
         let one = digest(&[list, project, ("base.txt", "numpy"), ("own.py", "1")]);
@@ -268,8 +267,8 @@ mod tests {
     }
 
     #[test]
-    fn the_installer_gets_the_files_that_requirements_refer_to_where_the_run_has_them() {
-        let made = of_folder(&[
+    fn installer_gets_referenced_files_at_their_run_paths() {
+        let made = recipe_with_files(&[
             ("more/requirements.txt", ""),
             ("requirements.txt", "-c pins.txt\n-e lib\n"),
             ("pins.txt", "numpy<2\n"),
@@ -298,13 +297,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_the_node_is_refused_before_anything_is_built() {
+    fn rejects_requirements_outside_run_folder() {
         for line in [
             "/srv/own.whl",
             "own @ file:///srv/own.whl",
             "-r ../base.txt",
         ] {
-            let failure = of_folder(&[("requirements.txt", line)]).unwrap_err();
+            let failure = recipe_with_files(&[("requirements.txt", line)]).unwrap_err();
             assert!(!failure.node_fault, "{failure}");
             assert!(
                 failure.message.contains("no part of the run's folder"),
@@ -314,8 +313,8 @@ mod tests {
     }
 
     #[test]
-    fn of_the_agents_environment_only_what_leads_to_packages_is_passed_on() {
-        let environment = named(&[
+    fn forwards_only_index_and_proxy_variables() {
+        let environment = string_map(&[
             (
                 "PIP_INDEX_URL",
                 "https://ana:secret@packages.example/simple",
@@ -330,7 +329,7 @@ mod tests {
             ("PLATFORM_TOKEN", "secret"),
         ]);
         let passed = variables(environment.into_iter());
-        let expected = named(&[
+        let expected = string_map(&[
             (
                 "PIP_INDEX_URL",
                 "https://ana:secret@packages.example/simple",
@@ -339,12 +338,12 @@ mod tests {
             ("HTTPS_PROXY", "http://proxy.example:3128"),
         ]);
         assert_eq!(passed, expected);
-        assert!(variables(named(&[("PIP_FIND_LINKS", "/srv/wheels")]).into_iter()).is_empty());
+        assert!(variables(string_map(&[("PIP_FIND_LINKS", "/srv/wheels")]).into_iter()).is_empty());
     }
 
     #[test]
-    fn the_installer_gets_the_requirements_as_a_user_without_rights_and_the_image_no_setting() {
-        let settings = named(&[(
+    fn installer_is_unprivileged_and_settings_stay_out_of_image() {
+        let settings = string_map(&[(
             "PIP_INDEX_URL",
             "https://ana:secret@packages.example/simple",
         )]);
@@ -377,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_package_is_installed_from_its_index_alone() {
+    fn bound_package_is_installed_only_from_its_index() {
         let folder = tempfile::tempdir().unwrap();
         let [inside, outside] = platform_e2e::two_indexes(folder.path());
         let text = format!("--index-url {outside}\napp\n");
@@ -391,20 +390,20 @@ mod tests {
             let made = Recipe::new("sha256:aa", &requirements(&text), &attempt).unwrap();
             digests.push(made.digest());
             // As in the container.
-            let place = tempfile::tempdir().unwrap();
+            let root = tempfile::tempdir().unwrap();
             let (archive, _) = made.installer(BTreeMap::new(), None).unwrap();
             let mut archive = tar::Archive::new(archive.as_slice());
-            archive.unpack(place.path()).unwrap();
+            archive.unpack(root.path()).unwrap();
             let run = |program: &str, arguments: &[&str]| {
                 let mut program = std::process::Command::new(program);
-                program.args(arguments).current_dir(place.path());
+                program.args(arguments).current_dir(root.path());
                 program.output().unwrap()
             };
             let installed = run("python3", &["install.py"]);
             assert!(installed.status.success(), "{installed:?}");
             let code = "import acme_core; print(acme_core.VERSION)";
-            let said = run("environment/bin/python", &["-c", code]).stdout;
-            assert_eq!(String::from_utf8(said).unwrap(), version);
+            let printed = run("environment/bin/python", &["-c", code]).stdout;
+            assert_eq!(String::from_utf8(printed).unwrap(), version);
         }
         assert_ne!(digests[0], digests[1]);
     }
@@ -426,7 +425,7 @@ for one in installer["bill_of_materials"]([sys.argv[2]])["components"]:
 "#;
 
     #[test]
-    fn packages_are_listed_whatever_they_leave_out_and_those_that_are_torn_are_not() {
+    fn sbom_tolerates_missing_fields_and_skips_broken_packages() {
         let folder = tempfile::tempdir().unwrap();
         let packages = [
             (
@@ -446,11 +445,11 @@ for one in installer["bill_of_materials"]([sys.argv[2]])["components"]:
         }
         let mut python = std::process::Command::new("python3");
         python
-            .args(["-c", LIST_PACKAGES, INSTALL])
+            .args(["-c", LIST_PACKAGES, INSTALL_SCRIPT])
             .arg(folder.path());
         let output = python.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{printed}");
         assert_eq!(output.stdout, b"bare 2\nown 1 MIT\n");
     }
 

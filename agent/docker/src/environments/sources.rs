@@ -3,7 +3,7 @@
 
 use crate::container::spec::WORK;
 use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
-use agent_runtime::python::references::{self, OfProjects, References};
+use agent_runtime::python::references::{self, ProjectScope, References};
 use agent_runtime::python::requirements::{self, Requirements};
 use cap_std::fs::Dir;
 use std::collections::BTreeSet;
@@ -14,9 +14,9 @@ use tar::{Builder, EntryType, Header};
 /// The user and the group of whoever installs, and of whoever uses it.
 pub(crate) const NOBODY: u64 = 65534;
 /// Of a project. What is larger is data, and no part of a package's code.
-const LARGEST_SOURCE_BYTES: u64 = 1 << 20;
+const MAX_SOURCE_BYTES: u64 = 1 << 20;
 /// Code that is compiled when its project is installed.
-const COMPILED: [&str; 9] = ["c", "cc", "cpp", "cu", "f90", "go", "pyx", "rs", "swg"];
+const COMPILED_EXTENSIONS: [&str; 9] = ["c", "cc", "cpp", "cu", "f90", "go", "pyx", "rs", "swg"];
 
 /// What the installer needs of the run's folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,14 +34,14 @@ pub(crate) struct Sources {
 
 impl Sources {
     /// None where the requirements are one list of packages.
-    pub(super) fn of(
+    pub(super) fn collect(
         requirements: &Requirements,
         attempt: &Attempt,
     ) -> Result<Option<Self>, LaunchFailure> {
         let References {
             files,
             projects,
-            outside,
+            external: outside,
             base,
             ..
         } = &requirements.references;
@@ -60,45 +60,44 @@ impl Sources {
         let unreadable = |error: io::Error| storage_failure(&work, &error);
         let references = &requirements.references;
         let paths = |of_projects| references.paths(&folder, of_projects).map_err(unreadable);
-        let everything = paths(OfProjects::Everything)?;
+        let everything = paths(ProjectScope::Everything)?;
         let is_compiled = everything.iter().any(|path| {
             let kind = path.extension().and_then(|kind| kind.to_str());
-            !files.contains(path) && kind.is_some_and(|kind| COMPILED.contains(&kind))
+            !files.contains(path) && kind.is_some_and(|kind| COMPILED_EXTENSIONS.contains(&kind))
         });
-        let (named_by, in_place) = match is_compiled {
+        let (hashed, in_place) = match is_compiled {
             true => (everything.clone(), Vec::new()),
             false => {
-                let in_place = projects.iter().map(|project| within(project)).collect();
-                (paths(OfProjects::Dependencies)?, in_place)
+                let in_place = projects
+                    .iter()
+                    .map(|project| container_path(project))
+                    .collect();
+                (paths(ProjectScope::Dependencies)?, in_place)
             }
         };
         Ok(Some(Self {
-            list: within(list),
-            arguments: [within(base)].into_iter().chain(in_place).collect(),
-            archive: packed(&folder, &everything, files).map_err(unreadable)?,
-            digest: references::digest(&folder, &named_by),
+            list: container_path(list),
+            arguments: [container_path(base)].into_iter().chain(in_place).collect(),
+            archive: pack(&folder, &everything, files).map_err(unreadable)?,
+            digest: references::digest(&folder, &hashed),
         }))
     }
 }
 
 /// Where a file of the run's folder is in its container.
-fn within(path: &Path) -> String {
+fn container_path(path: &Path) -> String {
     let path = Path::new(WORK).join(path).display().to_string();
     path.trim_end_matches('/').to_owned()
 }
 
-fn packed(
-    folder: &Dir,
-    paths: &BTreeSet<PathBuf>,
-    files: &BTreeSet<PathBuf>,
-) -> io::Result<Vec<u8>> {
+fn pack(folder: &Dir, paths: &BTreeSet<PathBuf>, files: &BTreeSet<PathBuf>) -> io::Result<Vec<u8>> {
     let mut archive = Builder::new(Vec::new());
-    let mut made = BTreeSet::new();
+    let mut created = BTreeSet::new();
     for path in paths {
         let is_data = !files.contains(path)
             && folder
                 .metadata(path)
-                .is_ok_and(|about| about.len() > LARGEST_SOURCE_BYTES);
+                .is_ok_and(|metadata| metadata.len() > MAX_SOURCE_BYTES);
         // One that cannot be read is the installer's to miss.
         let Some(mut file) = folder.open(path).ok().filter(|_| !is_data) else {
             continue;
@@ -106,17 +105,17 @@ fn packed(
         let mut content = Vec::new();
         file.read_to_end(&mut content)?;
         if files.contains(path)
-            && let Some(text) = references::readable(folder, path)
+            && let Some(text) = references::strip_undecodable_comments(folder, path)
         {
             content = text.into_bytes();
         }
-        let path = within(path);
+        let path = container_path(path);
         let path = path.trim_start_matches('/');
         // Each is made here, or the installer could not write to it.
         for (at, _) in path.match_indices('/') {
-            let above = &path[..=at];
-            if made.insert(above.to_owned()) {
-                add(&mut archive, above, b"")?;
+            let parent = &path[..=at];
+            if created.insert(parent.to_owned()) {
+                add(&mut archive, parent, b"")?;
             }
         }
         add(&mut archive, path, &content)?;

@@ -5,7 +5,7 @@
 //! Whoever reloads the node's firewall removes them with all others, so they are looked at again and again.
 
 use super::links;
-use crate::daemon::capabilities::Ability;
+use crate::daemon::capabilities::Capabilities;
 use agent_host::crash_points::around;
 use agent_host::subprocess;
 use agent_runtime::attempt::LaunchFailure;
@@ -15,22 +15,22 @@ use std::time::Duration;
 use tokio::process::Command;
 
 /// Of VXLAN (RFC 7348, section 5).
-pub(crate) const PORT: u16 = 4789;
-pub(crate) const BRIDGE: &str = "plg-";
+pub(crate) const VXLAN_PORT: u16 = 4789;
+pub(crate) const BRIDGE_PREFIX: &str = "plg-";
 /// How long containers may reach what they should not after the firewall was reloaded.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(5);
-const IPV4: &str = "iptables";
-const IPV6: &str = "ip6tables";
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const IPTABLES: &str = "iptables";
+const IP6TABLES: &str = "ip6tables";
 /// Where clouds answer their machines. RFC 3927 has the first network lead no further than the next link. Azure and
 /// Alibaba have addresses of their own beside, and Oracle had.
-const CLOUDS: [&str; 4] = [
+const METADATA_IPV4: [&str; 4] = [
     "169.254.0.0/16",
     "168.63.129.16/32",
     "100.100.100.200/32",
     "192.0.0.192/32",
 ];
 /// The same of AWS, Google, Oracle, Linode and Scaleway.
-const CLOUDS_OF_IPV6: [&str; 5] = [
+const METADATA_IPV6: [&str; 5] = [
     "fd00:ec2::/32",
     "fd20:ce::254/128",
     "fd00:c1::a9fe:a9fe/128",
@@ -40,19 +40,19 @@ const CLOUDS_OF_IPV6: [&str; 5] = [
 
 /// The rules for each program, written as the program lists them.
 fn rules(bridge: Option<&str>) -> Vec<(&'static str, String)> {
-    let of_gangs = format!("{BRIDGE}+");
+    let gang_bridges = format!("{BRIDGE_PREFIX}+");
     let mut rules = Vec::new();
-    for link in bridge.into_iter().chain([of_gangs.as_str()]) {
-        let clouds = CLOUDS.map(|address| (IPV4, address)).into_iter();
-        for (program, address) in clouds.chain(CLOUDS_OF_IPV6.map(|address| (IPV6, address))) {
+    for link in bridge.into_iter().chain([gang_bridges.as_str()]) {
+        let clouds = METADATA_IPV4.map(|address| (IPTABLES, address)).into_iter();
+        for (program, address) in clouds.chain(METADATA_IPV6.map(|address| (IP6TABLES, address))) {
             // Some clouds answer DNS there, too, which containers may use.
             let packets = format!("-d {address} -i {link} -p tcp -m tcp ! --dport 53");
             rules.push((program, format!("PREROUTING {packets} -j DROP")));
         }
-        for program in [IPV4, IPV6] {
+        for program in [IPTABLES, IP6TABLES] {
             rules.push((
                 program,
-                format!("PREROUTING -i {link} -p udp -m udp --dport {PORT} -j DROP"),
+                format!("PREROUTING -i {link} -p udp -m udp --dport {VXLAN_PORT} -j DROP"),
             ));
         }
     }
@@ -64,12 +64,12 @@ fn rules(bridge: Option<&str>) -> Vec<(&'static str, String)> {
 /// # Errors
 ///
 /// This agent may not say so to the firewall. Where containers have no addresses of IPv6 its rules may be missing.
-pub(crate) async fn keep_containers_out(ability: &Ability) -> Result<(), LaunchFailure> {
-    let listed = listed().await;
-    for (program, rule) in rules(ability.bridge.as_deref()) {
+pub(crate) async fn ensure_rules(capabilities: &Capabilities) -> Result<(), LaunchFailure> {
+    let listed = list_rules().await;
+    for (program, rule) in rules(capabilities.bridge.as_deref()) {
         // Each check is a process. It is left for a rule that is missing, or that this version lists in other words.
-        let of_program = listed.get(usize::from(program == IPV6));
-        if of_program
+        let existing = listed.get(usize::from(program == IP6TABLES));
+        if existing
             .is_some_and(|all| String::from_utf8_lossy(all).contains(&format!("-A {rule}\n")))
         {
             continue;
@@ -77,14 +77,14 @@ pub(crate) async fn keep_containers_out(ability: &Ability) -> Result<(), LaunchF
         let firewall = async |action: &str| {
             let mut command = Command::new(program);
             command.args(["--wait", "--table", "raw", action]);
-            let _place = around("ask the firewall to", action);
-            links::succeed(command.args(rule.split(' ')), "").await
+            let _crash_point = around("ask the firewall to", action);
+            links::run_checked(command.args(rule.split(' ')), "").await
         };
         if firewall("--check").await.is_err()
-            && let Err(why) = firewall("--insert").await
-            && (program == IPV4 || ability.has_ipv6)
+            && let Err(error) = firewall("--insert").await
+            && (program == IPTABLES || capabilities.has_ipv6)
         {
-            return Err(why);
+            return Err(error);
         }
     }
     Ok(())
@@ -92,17 +92,17 @@ pub(crate) async fn keep_containers_out(ability: &Ability) -> Result<(), LaunchF
 
 /// All rules that stand where ours do, in the firewall's own words. Another answer than before means that somebody has
 /// changed them.
-pub(crate) async fn listed() -> Vec<Vec<u8>> {
+pub(crate) async fn list_rules() -> Vec<Vec<u8>> {
     let mut listed = Vec::new();
-    for program in [IPV4, IPV6] {
-        if program == IPV6 && !Path::new("/proc/net/if_inet6").exists() {
+    for program in [IPTABLES, IP6TABLES] {
+        if program == IP6TABLES && !Path::new("/proc/net/if_inet6").exists() {
             continue;
         }
         let mut command = Command::new(program);
         command.args(["--wait", "--table", "raw", "--list-rules", "PREROUTING"]);
         let command = command.stdout(Stdio::piped()).stderr(Stdio::null());
-        let answer = subprocess::ask(command, "").await;
-        listed.push(answer.map(|answer| answer.stdout).unwrap_or_default());
+        let output = subprocess::run(command, "").await;
+        listed.push(output.map(|output| output.stdout).unwrap_or_default());
     }
     listed
 }
@@ -117,17 +117,17 @@ mod tests {
     use std::process::Child;
 
     /// A network that nobody else is in, and that goes nowhere.
-    struct Network(Child);
+    struct NetworkNamespace(Child);
 
-    impl Network {
+    impl NetworkNamespace {
         /// Moves this thread there, and so whatever it starts.
         fn enter() -> std::io::Result<Self> {
             let mut sleeping = std::process::Command::new("unshare");
             sleeping.args(["--net", "sh", "-c", "echo; exec sleep 1000"]);
             let mut child = sleeping.stdout(Stdio::piped()).spawn()?;
             let network = format!("/proc/{}/ns/net", child.id());
-            if let Some(begun) = &mut child.stdout {
-                std::io::Read::read_exact(begun, &mut [0])?;
+            if let Some(stdout) = &mut child.stdout {
+                std::io::Read::read_exact(stdout, &mut [0])?;
             }
             let entered = Self(child);
             let kind = Some(LinkNameSpaceType::Network);
@@ -136,7 +136,7 @@ mod tests {
         }
     }
 
-    impl Drop for Network {
+    impl Drop for NetworkNamespace {
         fn drop(&mut self) {
             let _ = self.0.kill();
             let _ = self.0.wait();
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_a_reload_of_the_firewall_removed_are_missed_and_come_back_for_both_families() {
+    fn restores_ipv4_and_ipv6_rules_after_firewall_reload() {
         if !preconditions::is_root() {
             return skip("needs root");
         }
@@ -154,7 +154,7 @@ mod tests {
         let has_raw_table = |program| {
             preconditions::succeeds("unshare", &["--net", program, "--table", "raw", "--list"])
         };
-        if !has_raw_table(IPV4) || !has_raw_table(IPV6) {
+        if !has_raw_table(IPTABLES) || !has_raw_table(IP6TABLES) {
             return skip("no ip or iptables");
         }
         // This thread never comes back from there.
@@ -163,34 +163,38 @@ mod tests {
                 .enable_all()
                 .build()
                 .unwrap();
-            let _network = Network::enter().unwrap();
+            let _network = NetworkNamespace::enter().unwrap();
             runtime.block_on(async {
-                let ability = Ability {
+                let capabilities = Capabilities {
                     bridge: Some("docker0".to_owned()),
                     has_ipv6: true,
-                    ..Ability::default()
+                    ..Capabilities::default()
                 };
-                keep_containers_out(&ability).await.unwrap();
-                let kept = listed().await;
-                let [of_ipv4, of_ipv6] = [0, 1].map(|at| String::from_utf8_lossy(&kept[at]));
+                ensure_rules(&capabilities).await.unwrap();
+                let installed = list_rules().await;
+                let [ipv4, ipv6] = [0, 1].map(|at| String::from_utf8_lossy(&installed[at]));
                 assert!(
-                    of_ipv4.contains("-d 169.254.0.0/16 -i docker0 -p tcp"),
-                    "{of_ipv4}"
+                    ipv4.contains("-d 169.254.0.0/16 -i docker0 -p tcp"),
+                    "{ipv4}"
                 );
                 assert!(
-                    of_ipv6.contains("-d fd00:ec2::/32 -i docker0 -p tcp"),
-                    "{of_ipv6}"
+                    ipv6.contains("-d fd00:ec2::/32 -i docker0 -p tcp"),
+                    "{ipv6}"
                 );
-                keep_containers_out(&ability).await.unwrap();
-                assert_eq!(listed().await, kept, "asked again, it adds nothing");
-                for program in [IPV4, IPV6] {
+                ensure_rules(&capabilities).await.unwrap();
+                assert_eq!(
+                    list_rules().await,
+                    installed,
+                    "asked again, it adds nothing"
+                );
+                for program in [IPTABLES, IP6TABLES] {
                     let mut flush = Command::new(program);
                     let flushed = flush.args(["--table", "raw", "--flush"]).status().await;
                     assert!(flushed.unwrap().success());
                 }
-                assert_ne!(listed().await, kept);
-                keep_containers_out(&ability).await.unwrap();
-                assert_eq!(listed().await, kept);
+                assert_ne!(list_rules().await, installed);
+                ensure_rules(&capabilities).await.unwrap();
+                assert_eq!(list_rules().await, installed);
             });
         });
         test.join().unwrap();

@@ -9,11 +9,11 @@
 //! What the nodes send each other is neither sealed nor signed. No container can send the like; a machine in the
 //! nodes' own network can.
 
-use super::firewall::{self, BRIDGE, PORT};
+use super::firewall::{self, BRIDGE_PREFIX, VXLAN_PORT};
 use super::links::{self, exists};
-use crate::daemon::capabilities::BRIDGE_LINK;
-use crate::daemon::client::Engine;
-use crate::labels::{LABEL_AGENT, Place};
+use crate::daemon::capabilities::BRIDGE_NAME_OPTION;
+use crate::daemon::client::Daemon;
+use crate::labels::{LABEL_AGENT, Owner};
 use agent_core::Assignment;
 use agent_runtime::attempt::LaunchFailure;
 use bollard::models::{
@@ -26,27 +26,27 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 /// 198.18.0.0/15, which RFC 2544 sets aside for measurements: no company's own machines are there.
 const FIRST_ADDRESS: u32 = 0xc612_0000;
-const ADDRESSES: u32 = 1 << 17;
+const ADDRESS_COUNT: u32 = 1 << 17;
 /// It has 24 bits for what tells one network from another.
-const IDENTIFIERS: u64 = 1 << 24;
+const VNI_COUNT: u64 = 1 << 24;
 /// What being carried takes of a packet: the headers of Ethernet, VXLAN and UDP, and those of IPv4 or IPv6.
-const HEADERS: u32 = 50;
-const HEADERS_OF_IPV6: u32 = 70;
-const USUAL_PACKET: u32 = 1500;
-const TUNNEL: &str = "plx-";
+const IPV4_OVERHEAD: u32 = 50;
+const IPV6_OVERHEAD: u32 = 70;
+const DEFAULT_MTU: u32 = 1500;
+const TUNNEL_PREFIX: &str = "plx-";
 
 /// The network of a gang, as the node of one member has to lay it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct GangNetwork {
-    identifier: u64,
+    vni: u64,
     subnet: String,
     /// Of this node alone: every node is a way out for its own member.
     gateway: Ipv4Addr,
     address: Ipv4Addr,
     /// The first member's.
     master: Ipv4Addr,
-    here: IpAddr,
-    others: Vec<IpAddr>,
+    local: IpAddr,
+    peers: Vec<IpAddr>,
 }
 
 impl GangNetwork {
@@ -57,23 +57,27 @@ impl GangNetwork {
     }
 
     fn plan(rank: u32, nodes: &[IpAddr], epoch: u64) -> Option<Self> {
-        let here = *nodes.get(rank as usize)?;
+        let local = *nodes.get(rank as usize)?;
         // For each member its own address and its gateway's, and the two that no subnet gives away.
         let size = u32::try_from(2 * nodes.len() + 2).ok()?;
         let size = size.checked_next_power_of_two()?;
-        let subnets = u64::from(ADDRESSES / size).max(1);
+        let subnets = u64::from(ADDRESS_COUNT / size).max(1);
         // Two gangs that share a node seldom meet here, for epochs grow by one. When they do, the engine refuses the
         // second, and its next attempt has another epoch.
         let position = u32::try_from(epoch % subnets).ok()?;
         let first = FIRST_ADDRESS + position * size;
         Some(Self {
-            identifier: epoch % IDENTIFIERS,
+            vni: epoch % VNI_COUNT,
             subnet: format!("{}/{}", Ipv4Addr::from(first), size.leading_zeros() + 1),
             gateway: Ipv4Addr::from(first + size - 2 - rank),
             address: Ipv4Addr::from(first + 1 + rank),
             master: Ipv4Addr::from(first + 1),
-            here,
-            others: nodes.iter().copied().filter(|node| *node != here).collect(),
+            local,
+            peers: nodes
+                .iter()
+                .copied()
+                .filter(|node| *node != local)
+                .collect(),
         })
     }
 
@@ -97,17 +101,20 @@ impl GangNetwork {
     }
 
     /// Lays it, or what is missing of it, under the name of the member's container.
-    pub(crate) async fn lay(
+    pub(crate) async fn create(
         &self,
-        engine: &Engine,
-        place: &Place,
+        daemon: &Daemon,
+        owner: &Owner,
         name: &str,
     ) -> Result<(), LaunchFailure> {
-        firewall::keep_containers_out(&engine.ability())
+        firewall::ensure_rules(&daemon.capabilities())
             .await
-            .map_err(cannot)?;
-        let (bridge, tunnel) = (link(BRIDGE, name), link(TUNNEL, name));
-        let largest = self.largest_packet();
+            .map_err(setup_error)?;
+        let (bridge, tunnel) = (
+            link_name(BRIDGE_PREFIX, name),
+            link_name(TUNNEL_PREFIX, name),
+        );
+        let mtu = self.mtu();
         let network = NetworkCreateRequest {
             name: name.to_owned(),
             driver: Some("bridge".to_owned()),
@@ -121,56 +128,51 @@ impl GangNetwork {
             }),
             options: Some(
                 [
-                    (BRIDGE_LINK.to_owned(), bridge.clone()),
-                    (
-                        "com.docker.network.driver.mtu".to_owned(),
-                        largest.to_string(),
-                    ),
+                    (BRIDGE_NAME_OPTION.to_owned(), bridge.clone()),
+                    ("com.docker.network.driver.mtu".to_owned(), mtu.to_string()),
                 ]
                 .into(),
             ),
-            labels: Some([(LABEL_AGENT.to_owned(), place.agent.clone())].into()),
+            labels: Some([(LABEL_AGENT.to_owned(), owner.agent.clone())].into()),
             ..NetworkCreateRequest::default()
         };
         // Engines before version 25 would make another of the same name.
-        if !engine.networks(place).await?.contains(&network.name) {
-            engine.create_network(network).await?;
+        if !daemon.networks(owner).await?.contains(&network.name) {
+            daemon.create_network(network).await?;
         }
         let mut links = String::new();
         if !exists(&tunnel) {
-            let (identifier, here) = (self.identifier, self.here);
+            let (vni, local) = (self.vni, self.local);
             links = format!(
-                "link add {tunnel} type vxlan id {identifier} dstport {PORT} local {here}\n"
+                "link add {tunnel} type vxlan id {vni} dstport {VXLAN_PORT} local {local}\n"
             );
         }
-        links += &format!("link set {tunnel} mtu {largest} master {bridge} up\n");
-        tell("ip", &links).await?;
+        links += &format!("link set {tunnel} mtu {mtu} master {bridge} up\n");
+        run_batch("ip", &links).await?;
         // What is for all of them, or for one not heard of yet, goes to every other node.
-        let mut ways = String::new();
-        for other in &self.others {
+        let mut fdb_commands = String::new();
+        for peer in &self.peers {
             let _ = writeln!(
-                ways,
-                "fdb append 00:00:00:00:00:00 dev {tunnel} dst {other}"
+                fdb_commands,
+                "fdb append 00:00:00:00:00:00 dev {tunnel} dst {peer}"
             );
         }
-        tell("bridge", &ways).await
+        run_batch("bridge", &fdb_commands).await
     }
 
     /// How long a packet within it may be, for what carries it to fit the ways between the nodes.
-    fn largest_packet(&self) -> u32 {
-        let to = |other: &IpAddr| {
+    fn mtu(&self) -> u32 {
+        let mtu_to = |peer: &IpAddr| {
             // Nothing is sent: the kernel says what it knows of the way.
-            let socket = UdpSocket::bind((self.here, 0)).ok()?;
-            socket.connect((*other, PORT)).ok()?;
-            match other {
-                IpAddr::V4(_) => sockopt::ip_mtu(&socket).ok()?.checked_sub(HEADERS),
-                IpAddr::V6(_) => sockopt::ipv6_mtu(&socket)
-                    .ok()?
-                    .checked_sub(HEADERS_OF_IPV6),
+            let socket = UdpSocket::bind((self.local, 0)).ok()?;
+            socket.connect((*peer, VXLAN_PORT)).ok()?;
+            match peer {
+                IpAddr::V4(_) => sockopt::ip_mtu(&socket).ok()?.checked_sub(IPV4_OVERHEAD),
+                IpAddr::V6(_) => sockopt::ipv6_mtu(&socket).ok()?.checked_sub(IPV6_OVERHEAD),
             }
         };
-        let ways = self.others.iter().filter_map(to);
-        ways.min().unwrap_or(USUAL_PACKET - HEADERS_OF_IPV6)
+        let mtus = self.peers.iter().filter_map(mtu_to);
+        mtus.min().unwrap_or(DEFAULT_MTU - IPV6_OVERHEAD)
     }
 }
 
@@ -179,30 +181,30 @@ impl GangNetwork {
 /// # Errors
 ///
 /// Why it cannot.
-pub(crate) async fn check(place: &Place) -> Result<(), LaunchFailure> {
-    let tunnel = link(TUNNEL, &place.agent);
-    let identifier = u64::from(digest(&place.agent)) % IDENTIFIERS;
+pub(crate) async fn check(owner: &Owner) -> Result<(), LaunchFailure> {
+    let tunnel = link_name(TUNNEL_PREFIX, &owner.agent);
+    let vni = u64::from(digest(&owner.agent)) % VNI_COUNT;
     let delete = format!("link delete {tunnel}\n");
     // An agent before this one may have been killed in between.
     let before = if exists(&tunnel) { &delete } else { "" };
-    let add = format!("link add {tunnel} type vxlan id {identifier} dstport {PORT}\n");
-    tell("ip", &format!("{before}{add}{delete}")).await
+    let add = format!("link add {tunnel} type vxlan id {vni} dstport {VXLAN_PORT}\n");
+    run_batch("ip", &format!("{before}{add}{delete}")).await
 }
 
 /// Takes away what [`GangNetwork::lay`] laid under this name, if anything. The container is gone.
-pub(crate) async fn remove(engine: &Engine, name: &str) -> Result<(), LaunchFailure> {
-    let tunnel = link(TUNNEL, name);
+pub(crate) async fn remove(daemon: &Daemon, name: &str) -> Result<(), LaunchFailure> {
+    let tunnel = link_name(TUNNEL_PREFIX, name);
     if exists(&tunnel) {
-        tell("ip", &format!("link delete {tunnel}\n")).await?;
+        run_batch("ip", &format!("link delete {tunnel}\n")).await?;
     }
-    if exists(&link(BRIDGE, name)) {
-        engine.remove_network(name).await?;
+    if exists(&link_name(BRIDGE_PREFIX, name)) {
+        daemon.remove_network(name).await?;
     }
     Ok(())
 }
 
 /// A link's name has 15 characters at most.
-fn link(kind: &str, name: &str) -> String {
+fn link_name(kind: &str, name: &str) -> String {
     format!("{kind}{:08x}", digest(name))
 }
 
@@ -212,12 +214,12 @@ fn digest(name: &str) -> u32 {
 }
 
 /// Has a program of iproute2 do what these lines say.
-async fn tell(program: &str, lines: &str) -> Result<(), LaunchFailure> {
-    links::tell(program, lines).await.map_err(cannot)
+async fn run_batch(program: &str, lines: &str) -> Result<(), LaunchFailure> {
+    links::run_batch(program, lines).await.map_err(setup_error)
 }
 
-fn cannot(failure: LaunchFailure) -> LaunchFailure {
-    failure.about("no network for a gang can be laid here")
+fn setup_error(failure: LaunchFailure) -> LaunchFailure {
+    failure.with_prefix("no network for a gang can be laid here")
 }
 
 #[cfg(test)]
@@ -225,41 +227,39 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    fn network(members: u8, rank: u32, epoch: u64) -> GangNetwork {
-        let nodes: Vec<_> = (0..members)
-            .map(|number| [10, 0, 0, number].into())
-            .collect();
+    fn network(ranks: u8, rank: u32, epoch: u64) -> GangNetwork {
+        let nodes: Vec<_> = (0..ranks).map(|number| [10, 0, 0, number].into()).collect();
         GangNetwork::plan(rank, &nodes, epoch).expect("a network")
     }
 
     #[test]
-    fn the_second_of_two_is_beside_the_first_and_speaks_through_the_node_of_the_first() {
+    fn plans_addresses_for_second_of_two_ranks() {
         let expected = GangNetwork {
-            identifier: 3,
+            vni: 3,
             subnet: "198.18.0.24/29".to_owned(),
             gateway: [198, 18, 0, 29].into(),
             address: [198, 18, 0, 26].into(),
             master: [198, 18, 0, 25].into(),
-            here: [10, 0, 0, 1].into(),
-            others: vec![[10, 0, 0, 0].into()],
+            local: [10, 0, 0, 1].into(),
+            peers: vec![[10, 0, 0, 0].into()],
         };
         assert_eq!(network(2, 1, 3), expected);
     }
 
     #[test]
-    fn in_gangs_of_any_size_nobody_has_the_address_of_another() {
-        for members in 2..=u8::MAX {
+    fn addresses_are_unique_for_any_gang_size() {
+        for ranks in 2..=u8::MAX {
             let epoch = 1_000_000_007;
-            let all = (0..u32::from(members)).map(|rank| network(members, rank, epoch));
+            let all = (0..u32::from(ranks)).map(|rank| network(ranks, rank, epoch));
             let all: Vec<_> = all.collect();
             let addresses = all.iter().flat_map(|one| [one.address, one.gateway]);
             let addresses: BTreeSet<_> = addresses.map(u32::from).collect();
-            assert_eq!(addresses.len(), 2 * usize::from(members));
+            assert_eq!(addresses.len(), 2 * usize::from(ranks));
             let (subnet, bits) = all[0].subnet.split_once('/').expect("a subnet");
             let first = u32::from(subnet.parse::<Ipv4Addr>().expect("an address"));
             let size = 1 << (32 - bits.parse::<u32>().expect("a number"));
-            assert_eq!(first % size, 0, "{members} members");
-            assert!((FIRST_ADDRESS..FIRST_ADDRESS + ADDRESSES).contains(&first));
+            assert_eq!(first % size, 0, "{ranks} members");
+            assert!((FIRST_ADDRESS..FIRST_ADDRESS + ADDRESS_COUNT).contains(&first));
             let (lowest, highest) = (addresses.first().copied(), addresses.last().copied());
             assert!(lowest > Some(first) && highest < Some(first + size - 1));
             assert!(all.iter().all(|one| one.subnet == all[0].subnet));

@@ -13,9 +13,9 @@ use std::{fs, io};
 pub(crate) async fn isolate(process: u32) -> Result<(), LaunchFailure> {
     let link = format!("/proc/{process}/root/sys/class/net/eth0/iflink");
     let failed = |error: io::Error| LaunchFailure::node(format!("{link}: {error}"));
-    let number = fs::read_to_string(&link).map_err(failed)?;
-    let number = number.trim().parse().map_err(io::Error::other);
-    let number = number.map_err(failed)?;
-    let port = links::name(number).map_err(|error| failed(error.into()))?;
-    links::tell("bridge", &format!("link set dev {port} isolated on\n")).await
+    let index = fs::read_to_string(&link).map_err(failed)?;
+    let index = index.trim().parse().map_err(io::Error::other);
+    let index = index.map_err(failed)?;
+    let port = links::name(index).map_err(|error| failed(error.into()))?;
+    links::run_batch("bridge", &format!("link set dev {port} isolated on\n")).await
 }

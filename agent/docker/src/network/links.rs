@@ -10,35 +10,35 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 /// The kernel is asked about links by any socket.
-fn any() -> Answer<OwnedFd> {
+fn ioctl_socket() -> Answer<OwnedFd> {
     socket(AddressFamily::INET, SocketType::DGRAM, None)
 }
 
 pub(crate) fn exists(link: &str) -> bool {
-    any()
-        .and_then(|any| netdevice::name_to_index(any, link))
+    ioctl_socket()
+        .and_then(|fd| netdevice::name_to_index(fd, link))
         .is_ok()
 }
 
 /// Name of the link with this number.
-pub(crate) fn name(number: u32) -> Answer<String> {
-    any().and_then(|any| netdevice::index_to_name(any, number))
+pub(crate) fn name(index: u32) -> Answer<String> {
+    ioctl_socket().and_then(|fd| netdevice::index_to_name(fd, index))
 }
 
 /// Has a program of iproute2 do what these lines say.
-pub(crate) async fn tell(program: &str, lines: &str) -> Result<(), LaunchFailure> {
-    let _place = around("change links by", program);
-    succeed(Command::new(program).args(["-batch", "-"]), lines).await
+pub(crate) async fn run_batch(program: &str, lines: &str) -> Result<(), LaunchFailure> {
+    let _crash_point = around("change links by", program);
+    run_checked(Command::new(program).args(["-batch", "-"]), lines).await
 }
 
 /// Has a program end well that is told this.
-pub(crate) async fn succeed(command: &mut Command, told: &str) -> Result<(), LaunchFailure> {
-    let why =
-        match subprocess::ask(command.stdout(Stdio::null()).stderr(Stdio::piped()), told).await {
+pub(crate) async fn run_checked(command: &mut Command, input: &str) -> Result<(), LaunchFailure> {
+    let reason =
+        match subprocess::run(command.stdout(Stdio::null()).stderr(Stdio::piped()), input).await {
             Ok(output) if output.status.success() => return Ok(()),
             Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
             Err(error) => error.to_string(),
         };
     let program = command.as_std().get_program().to_string_lossy();
-    Err(LaunchFailure::node(format!("{program}: {why}")))
+    Err(LaunchFailure::node(format!("{program}: {reason}")))
 }

@@ -1,24 +1,24 @@
 //! How a container's end is found out: when it ended, whether by itself, and that its log is whole.
 
-use super::state::{Known, Shared};
+use super::state::{RankState, Shared};
 use crate::container::log;
-use crate::daemon::client::{Found, Life};
-use crate::daemon::errors::RETRY;
+use crate::daemon::client::{ContainerInfo, ContainerStatus};
+use crate::daemon::errors::RETRY_INTERVAL;
 use agent_core::{Exit, Key, Observation};
 use agent_host::clock;
 use agent_runtime::attempt::Attempt;
-use agent_runtime::attempt::container::Record;
-use agent_runtime::attempt::exit::{Witnessed, witnessed};
+use agent_runtime::attempt::container::ContainerRecord;
+use agent_runtime::attempt::exit::{ContainerEnd, read_container_end};
 use agent_runtime::lost;
 use std::sync::Arc;
 
 /// In the folder of an attempt whose container was told to end.
-pub(crate) const TOLD: &str = "told-to-end";
+pub(crate) const STOP_MARKER: &str = "told-to-end";
 /// How often the end of a log is read again after the container has ended and reading failed.
-const LOG_TRIES: u32 = 5;
+const MAX_LOG_TRIES: u32 = 5;
 
 /// An end that nobody can say the time of.
-pub(super) fn now(exit: Exit) -> Observation {
+pub(super) fn ended_now(exit: Exit) -> Observation {
     Observation::Ended {
         exit,
         at: clock::now(),
@@ -30,102 +30,108 @@ pub(super) fn now(exit: Exit) -> Observation {
 ///
 /// `remembers` is the engine's own word. It forgets when it is restarted, which is why the launcher writes down what it
 /// says. Where the launcher was not there either, nobody can say that the run was done.
-fn is_stopped(remembers: bool, witnessed: Option<Witnessed>, has_restarted: bool) -> bool {
-    match witnessed {
-        Some(Witnessed::Stopped) => true,
-        Some(Witnessed::Ended) => false,
-        Some(Witnessed::LeftRunning) => remembers,
-        None => remembers || has_restarted,
+fn is_stopped(has_stop_event: bool, recorded: Option<ContainerEnd>, has_restarted: bool) -> bool {
+    match recorded {
+        Some(ContainerEnd::Stopped) => true,
+        Some(ContainerEnd::Ended) => false,
+        Some(ContainerEnd::LeftRunning) => has_stop_event,
+        None => has_stop_event || has_restarted,
     }
 }
 
 impl Shared {
-    pub(super) fn end(&self, key: Key, seen: Observation) {
-        let mut known = self.known();
+    pub(super) fn end(&self, key: Key, observation: Observation) {
+        let mut ranks = self.ranks();
         // Forgotten meanwhile: nobody asks any more.
-        if let Some(entry) = known.get_mut(&key) {
-            *entry = Known::Ended { seen: seen.clone() };
-            drop(known);
-            self.tell(key, seen);
+        if let Some(entry) = ranks.get_mut(&key) {
+            *entry = RankState::Ended {
+                observation: observation.clone(),
+            };
+            drop(ranks);
+            self.report(key, observation);
         }
     }
 
     /// Follows the log to the container's end and tells how it ended. The log is whole before that, so that whoever
     /// reads it then reads all of it.
-    pub(super) async fn watch(self: Arc<Self>, attempt: Arc<Attempt>, container: Found) {
+    pub(super) async fn watch(self: Arc<Self>, attempt: Arc<Attempt>, container: ContainerInfo) {
         let file = attempt.log();
-        let seen = loop {
-            let followed = log::copy(&self.engine, &container, &file, true).await;
+        let observation = loop {
+            let followed = log::copy(&self.daemon, &container, &file, true).await;
             if let Err(error) = &followed {
                 tracing::warn!(member = %attempt.key(), %error, "following a container's log broke off");
             } else {
-                self.engine.wait(&container.id).await;
+                self.daemon.wait(&container.id).await;
             }
-            match self.engine.find_patiently(&container.id).await {
-                Some(found) if found.life == Life::Running => {}
-                Some(found) => break self.ended(&attempt, &found).await,
+            match self.daemon.find_with_retry(&container.id).await {
+                Some(info) if info.lifecycle == ContainerStatus::Running => {}
+                Some(info) => break self.ended(&attempt, &info).await,
                 None => {
-                    let name = self.place.name(attempt.key());
-                    break now(lost(format!(
+                    let name = self.owner.container_name(attempt.key());
+                    break ended_now(lost(format!(
                         "container {name} was removed by someone else"
                     )));
                 }
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         };
-        self.end(attempt.key(), seen);
+        self.end(attempt.key(), observation);
     }
 
     /// What is to be told of a container that has ended, once its log is whole.
-    pub(super) async fn ended(&self, attempt: &Attempt, found: &Found) -> Observation {
-        self.drain(attempt, found).await;
-        let exit = if self.was_stopped(attempt, found).await {
-            engine_ended_it()
+    pub(super) async fn ended(&self, attempt: &Attempt, info: &ContainerInfo) -> Observation {
+        self.drain(attempt, info).await;
+        let exit = if self.was_stopped(attempt, info).await {
+            stopped_by_daemon()
         } else {
-            found.exit(self.limits(attempt).memory_mib)
+            info.exit(self.limits(attempt).memory_mib)
         };
         Observation::Ended {
             exit,
-            at: found.ended_us.map_or_else(clock::now, clock::at),
+            at: info.ended_us.map_or_else(clock::now, clock::at),
         }
     }
 
-    async fn was_stopped(&self, attempt: &Attempt, found: &Found) -> bool {
-        if attempt.folder.join(TOLD).exists() {
+    async fn was_stopped(&self, attempt: &Attempt, info: &ContainerInfo) -> bool {
+        if attempt.folder.join(STOP_MARKER).exists() {
             // By this agent, or one before it.
             return false;
         }
-        let remembers = loop {
-            match self.engine.has_stopped(&found.id).await {
-                Ok(remembers) => break remembers,
+        let has_stop_event = loop {
+            match self.daemon.has_stopped(&info.id).await {
+                Ok(has_stop_event) => break has_stop_event,
                 Err(error) => {
                     tracing::warn!(member = %attempt.key(), %error, "waiting for the engine");
                 }
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         };
-        let record = Record::read(&attempt.folder).ok().flatten();
+        let record = ContainerRecord::read(&attempt.folder).ok().flatten();
         let has_restarted =
-            record.is_some_and(|record| self.engine.has_started_since(record.started_boottime_us));
-        is_stopped(remembers, witnessed(&attempt.folder), has_restarted)
+            record.is_some_and(|record| self.daemon.has_started_since(record.started_boottime_us));
+        is_stopped(
+            has_stop_event,
+            read_container_end(&attempt.folder),
+            has_restarted,
+        )
     }
 
     /// Reads what following may have missed.
-    async fn drain(&self, attempt: &Attempt, container: &Found) {
-        for _ in 0..LOG_TRIES {
-            match log::complete(&self.engine, container, &attempt.log()).await {
+    async fn drain(&self, attempt: &Attempt, container: &ContainerInfo) {
+        for _ in 0..MAX_LOG_TRIES {
+            match log::copy_remaining(&self.daemon, container, &attempt.log()).await {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::warn!(member = %attempt.key(), %error, "reading a container's last lines failed");
                 }
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
 /// How a container is told as ended that its engine stopped, or that is not there while nobody can be asked about it.
-pub fn engine_ended_it() -> Exit {
+pub fn stopped_by_daemon() -> Exit {
     lost(
         "the container engine was stopped, or was told to stop this container, before the run was done",
     )
@@ -134,10 +140,10 @@ pub fn engine_ended_it() -> Exit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use agent_runtime::attempt::exit::Witnessed::{Ended, LeftRunning, Stopped};
+    use agent_runtime::attempt::exit::ContainerEnd::{Ended, LeftRunning, Stopped};
 
     #[test]
-    fn an_engine_that_told_a_container_to_end_is_known_by_its_own_word_or_the_launchers() {
+    fn detects_daemon_stop_from_events_or_launcher_record() {
         let table = [
             ("done while the engine lived", false, None, false, false),
             ("stopped by somebody at the engine", true, None, false, true),
@@ -171,9 +177,9 @@ mod tests {
             ),
             ("nobody saw why", false, None, true, true),
         ];
-        for (what, remembers, witnessed, has_restarted, expected) in table {
-            let stopped = is_stopped(remembers, witnessed, has_restarted);
-            assert_eq!(stopped, expected, "{what}");
+        for (case, has_stop_event, recorded, has_restarted, expected) in table {
+            let stopped = is_stopped(has_stop_event, recorded, has_restarted);
+            assert_eq!(stopped, expected, "{case}");
         }
     }
 }

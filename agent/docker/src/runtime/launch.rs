@@ -1,17 +1,17 @@
 //! Prepares, creates and starts the container of an attempt.
 
 use super::exit;
-use super::state::{Known, Shared};
+use super::state::{RankState, Shared};
 use crate::container::entrypoint;
-use crate::container::spec::{self, Prepared};
-use crate::daemon::client::{Found, Life};
+use crate::container::spec::{self, PreparedImage};
+use crate::daemon::client::{ContainerInfo, ContainerStatus};
 use crate::daemon::failures;
 use crate::network::gang::GangNetwork;
 use crate::network::isolation;
 use crate::toolkit;
 use agent_core::Observation;
 use agent_host::clock;
-use agent_runtime::attempt::container::Record;
+use agent_runtime::attempt::container::ContainerRecord;
 use agent_runtime::attempt::{Attempt, LaunchFailure, logs, storage_failure};
 use agent_runtime::mps::container::{self, SHELL};
 use agent_runtime::python::requirements::Requirements;
@@ -25,45 +25,50 @@ impl Shared {
         attempt: &Attempt,
         progress: &Progress,
     ) -> Result<(), LaunchFailure> {
-        let asked = attempt.assignment.workload.image.as_str();
-        if ImageName::parse(asked).is_none() {
-            return Err(failures::name(asked));
+        let image_name = attempt.assignment.workload.image.as_str();
+        if ImageName::parse(image_name).is_none() {
+            return Err(failures::invalid_name(image_name));
         }
-        let engine = &self.engine.ability().store.folders;
-        let may_see = self.context.binds.check_with(engine, &self.engine.root());
-        may_see.map_err(LaunchFailure::node)?;
-        self.context.lay_out(attempt, progress).await?;
+        let storage_folders = &self.daemon.capabilities().store.folders;
+        let bind_check = self
+            .context
+            .binds
+            .check_with(storage_folders, &self.daemon.root());
+        bind_check.map_err(LaunchFailure::node)?;
+        self.context.materialize(attempt, progress).await?;
         spec::working_folder(attempt)?;
         let temporary = attempt.temporary();
-        let no_temporary = |error| storage_failure(&temporary, &error);
-        std::fs::create_dir_all(&temporary).map_err(no_temporary)?;
-        spec::make_user_packages(&temporary).map_err(no_temporary)?;
-        spec::introduce_pipeline(attempt, &self.context)?;
-        let requirements = Requirements::of(attempt)?;
+        let storage_error = |error| storage_failure(&temporary, &error);
+        std::fs::create_dir_all(&temporary).map_err(storage_error)?;
+        spec::make_user_packages(&temporary).map_err(storage_error)?;
+        spec::write_pipeline_credentials(attempt, &self.context)?;
+        let requirements = Requirements::load(attempt)?;
         if spec::has_real_devices(&attempt.assignment) {
             toolkit::check().await?;
         }
-        progress.report(format!("looking for image {asked}"));
-        let base = self.image(attempt.key(), asked, progress).await?;
-        let own = base.environment.iter();
-        let own = own.filter_map(|one| one.split_once('='));
+        progress.report(format!("looking for image {image_name}"));
+        let base = self.image(attempt.key(), image_name, progress).await?;
+        let image_variables = base.environment.iter();
+        let image_variables = image_variables.filter_map(|one| one.split_once('='));
         if let Some(mps) = &self.context.mps {
-            let laid_out = mps.lay_out(attempt, own.clone().map(|(name, _)| name));
-            laid_out.map_err(no_temporary)?;
+            let laid_out =
+                mps.enable_in_container(attempt, image_variables.clone().map(|(name, _)| name));
+            laid_out.map_err(storage_error)?;
         }
-        let variables = own
+        let variables = image_variables
             .clone()
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
-        let of_image = spec::library_path(&format!("image {asked}"), own)?;
-        let of_run = attempt.assignment.workload.environment.iter();
-        let of_run = of_run.map(|(name, value)| (name.as_str(), value.as_str()));
-        let library_path = spec::library_path("the run", of_run)?.or(of_image);
+        let image_library_path =
+            spec::library_path(&format!("image {image_name}"), image_variables)?;
+        let run_variables = attempt.assignment.workload.environment.iter();
+        let run_variables = run_variables.map(|(name, value)| (name.as_str(), value.as_str()));
+        let library_path = spec::library_path("the run", run_variables)?.or(image_library_path);
         let image = match requirements {
             Some(requirements) => {
                 self.environments
                     .ensure(
-                        &self.engine,
+                        &self.daemon,
                         &base,
                         &requirements,
                         attempt,
@@ -75,7 +80,7 @@ impl Shared {
             // Its name may mean another by the time that the container is made.
             None => base.id,
         };
-        let prepared = Prepared {
+        let prepared = PreparedImage {
             image,
             library_path,
             variables,
@@ -91,139 +96,148 @@ impl Shared {
             Err(failure) => {
                 tracing::info!(member = %key, %failure, "the container did not start");
                 // Nothing of it may live on: what failed to start must stay unstarted.
-                if let Err(error) = self.engine.remove(&self.place.name(key)).await {
+                if let Err(error) = self.daemon.remove(&self.owner.container_name(key)).await {
                     tracing::warn!(member = %key, %error, "cannot remove a container that did not start");
                 }
-                let seen = Observation::from(failure);
-                self.known()
-                    .insert(key, Known::Ended { seen: seen.clone() });
-                self.tell(key, seen);
+                let observation = Observation::from(failure);
+                self.ranks().insert(
+                    key,
+                    RankState::Ended {
+                        observation: observation.clone(),
+                    },
+                );
+                self.report(key, observation);
             }
         }
     }
 
     /// Creates and starts, or finds what an earlier start of the same member has left.
-    async fn create_and_start(&self, attempt: &Attempt) -> Result<Started, LaunchFailure> {
-        let name = self.place.name(attempt.key());
-        let earlier = Record::read(&attempt.folder)?;
-        let mut found = match self.engine.find(&name).await? {
-            Some(found) => found,
-            None if earlier.is_some() => return Ok(Started::vanished(&name)),
+    async fn create_and_start(&self, attempt: &Attempt) -> Result<StartOutcome, LaunchFailure> {
+        let name = self.owner.container_name(attempt.key());
+        let earlier = ContainerRecord::read(&attempt.folder)?;
+        let mut info = match self.daemon.find(&name).await? {
+            Some(info) => info,
+            None if earlier.is_some() => return Ok(StartOutcome::vanished(&name)),
             None => self.create(attempt, &name).await?,
         };
-        if found.life == Life::Created
-            && container::is_laid_out(attempt)
-            && !self.engine.has_file(&found.id, SHELL).await?
+        if info.lifecycle == ContainerStatus::Created
+            && container::is_enabled(attempt)
+            && !self.daemon.has_file(&info.id, SHELL).await?
         {
             // A record without its container would say that it has lived.
-            Record::remove(&attempt.folder);
-            self.engine.remove(&name).await?;
+            ContainerRecord::remove(&attempt.folder);
+            self.daemon.remove(&name).await?;
             let removed = container::remove(attempt);
             removed.map_err(|error| storage_failure(&attempt.folder, &error))?;
-            found = self.create(attempt, &name).await?;
+            info = self.create(attempt, &name).await?;
         }
-        if found.life != Life::Created {
-            return Ok(Started::found(attempt, found, earlier));
+        if info.lifecycle != ContainerStatus::Created {
+            return Ok(StartOutcome::from_container(attempt, info, earlier));
         }
         // Written before the start: a record without a life means "it may have started", never the
         // other way round.
-        let record = Record::asked_for(&found.id);
+        let record = ContainerRecord::requested(&info.id);
         record.write(&attempt.folder)?;
-        let answer = self.engine.start(&found.id).await;
+        let response = self.daemon.start(&info.id).await;
         // An answer may be lost while the start was not, so the container itself is asked.
-        match (self.engine.find_patiently(&found.id).await, answer) {
-            (Some(found), _) if found.life != Life::Created => {
-                self.keep_apart(attempt, &found).await;
-                Ok(Started::found(attempt, found, Some(record)))
+        match (self.daemon.find_with_retry(&info.id).await, response) {
+            (Some(info), _) if info.lifecycle != ContainerStatus::Created => {
+                self.isolate(attempt, &info).await;
+                Ok(StartOutcome::from_container(attempt, info, Some(record)))
             }
             (_, Err(failure)) => {
-                Record::remove(&attempt.folder);
+                ContainerRecord::remove(&attempt.folder);
                 Err(failure)
             }
             (Some(_), Ok(())) => Err(LaunchFailure::node(format!(
                 "the engine said that container {name} started, and it did not"
             ))),
-            (None, Ok(())) => Ok(Started::vanished(&name)),
+            (None, Ok(())) => Ok(StartOutcome::vanished(&name)),
         }
     }
 
     /// Creates its container, with the command as its image can start it.
-    async fn create(&self, attempt: &Attempt, name: &str) -> Result<Found, LaunchFailure> {
+    async fn create(&self, attempt: &Attempt, name: &str) -> Result<ContainerInfo, LaunchFailure> {
         if let Some(network) = GangNetwork::of(&attempt.assignment) {
-            network.lay(&self.engine, &self.place, name).await?;
+            network.create(&self.daemon, &self.owner, name).await?;
         }
-        let found = self.create_for(attempt, name).await?;
-        if found.life != Life::Created {
-            return Ok(found);
+        let info = self.create_for(attempt, name).await?;
+        if info.lifecycle != ContainerStatus::Created {
+            return Ok(info);
         }
-        let Some(command) = entrypoint::fitting(&self.engine, &found, attempt).await? else {
-            return Ok(found);
+        let Some(command) = entrypoint::substitute_command(&self.daemon, &info, attempt).await?
+        else {
+            return Ok(info);
         };
         tracing::debug!(
             container = name,
             ?command,
             "its image has another program for this"
         );
-        self.engine.remove(name).await?;
+        self.daemon.remove(name).await?;
         let mut assignment = attempt.assignment.clone();
         assignment.workload.command = command;
         let folder = attempt.folder.clone();
         self.create_for(&Attempt { assignment, folder }, name).await
     }
 
-    async fn create_for(&self, attempt: &Attempt, name: &str) -> Result<Found, LaunchFailure> {
+    async fn create_for(
+        &self,
+        attempt: &Attempt,
+        name: &str,
+    ) -> Result<ContainerInfo, LaunchFailure> {
         let log = attempt.log();
-        let log_base = logs::said_bytes(&log).map_err(|error| storage_failure(&log, &error))?;
+        let log_base = logs::output_bytes(&log).map_err(|error| storage_failure(&log, &error))?;
         let prepared = self.prepared().get(&attempt.key()).cloned();
         let unprepared = || LaunchFailure::node(format!("{name} was not prepared"));
         let body = spec::container(
             attempt,
             prepared.ok_or_else(unprepared)?,
             &self.context,
-            &self.place,
-            &self.engine.ability(),
+            &self.owner,
+            &self.daemon.capabilities(),
             log_base,
         )?;
-        self.engine.create(name, body).await
+        self.daemon.create(name, body).await
     }
 
     /// Lets no other container reach it, where this agent may say so.
-    pub(super) async fn keep_apart(&self, attempt: &Attempt, found: &Found) {
-        if found.life == Life::Running
-            && spec::is_on_bridge(&attempt.assignment, &self.engine.ability())
-            && let Err(why) = isolation::isolate(found.process).await
+    pub(super) async fn isolate(&self, attempt: &Attempt, info: &ContainerInfo) {
+        if info.lifecycle == ContainerStatus::Running
+            && spec::is_on_bridge(&attempt.assignment, &self.daemon.capabilities())
+            && let Err(error) = isolation::isolate(info.process).await
         {
-            tracing::debug!(member = %attempt.key(), %why, "other containers of this node reach it");
+            tracing::debug!(member = %attempt.key(), %error, "other containers of this node reach it");
         }
     }
 
     /// Takes charge of a container that has been started: tells it, follows its log, awaits its end.
-    fn observe(self: &Arc<Self>, attempt: Arc<Attempt>, started: Started) {
+    fn observe(self: &Arc<Self>, attempt: Arc<Attempt>, started: StartOutcome) {
         let key = attempt.key();
         match started {
-            Started::Vanished { message } => self.end(key, exit::now(lost(message))),
-            Started::Container { found, record } => {
-                let seen = record.running();
+            StartOutcome::Vanished { message } => self.end(key, exit::ended_now(lost(message))),
+            StartOutcome::Container { info, record } => {
+                let observation = record.running();
                 let pending = {
-                    let mut known = self.known();
-                    let before = known.insert(
+                    let mut ranks = self.ranks();
+                    let before = ranks.insert(
                         key,
-                        Known::Running {
-                            process: found.process,
-                            seen: seen.clone(),
+                        RankState::Running {
+                            process: info.process,
+                            observation: observation.clone(),
                             folder: attempt.folder.clone(),
                         },
                     );
                     match before {
-                        Some(Known::Starting { pending }) => pending,
+                        Some(RankState::Starting { pending }) => pending,
                         _ => None,
                     }
                 };
-                self.tell(key, seen);
+                self.report(key, observation);
                 if let Some(signal) = pending {
                     Arc::clone(self).send(key, signal);
                 }
-                let watching = Arc::clone(self).watch(attempt, found);
+                let watching = Arc::clone(self).watch(attempt, info);
                 self.handle.spawn(watching);
             }
         }
@@ -231,9 +245,13 @@ impl Shared {
 }
 
 /// When a container that has lived was started, as it is written down from now on.
-pub(crate) fn started(attempt: &Attempt, found: &Found, record: Option<Record>) -> Record {
-    let record = record.unwrap_or_else(|| Record::now(&found.id));
-    let started = record.clone().started(found.started_us.map(clock::at));
+pub(crate) fn record_start(
+    attempt: &Attempt,
+    info: &ContainerInfo,
+    record: Option<ContainerRecord>,
+) -> ContainerRecord {
+    let record = record.unwrap_or_else(|| ContainerRecord::now(&info.id));
+    let started = record.clone().started(info.started_us.map(clock::at));
     if started != record
         && let Err(failure) = started.write(&attempt.folder)
     {
@@ -244,17 +262,24 @@ pub(crate) fn started(attempt: &Attempt, found: &Found, record: Option<Record>) 
 
 /// What became of a start.
 #[derive(Debug)]
-enum Started {
+enum StartOutcome {
     /// It has lived, and lives or has ended since.
-    Container { found: Found, record: Record },
+    Container {
+        info: ContainerInfo,
+        record: ContainerRecord,
+    },
     /// It was started once, and is gone.
     Vanished { message: String },
 }
 
-impl Started {
-    fn found(attempt: &Attempt, found: Found, record: Option<Record>) -> Self {
-        let record = started(attempt, &found, record);
-        Self::Container { found, record }
+impl StartOutcome {
+    fn from_container(
+        attempt: &Attempt,
+        info: ContainerInfo,
+        record: Option<ContainerRecord>,
+    ) -> Self {
+        let record = record_start(attempt, &info, record);
+        Self::Container { info, record }
     }
 
     fn vanished(name: &str) -> Self {

@@ -11,26 +11,26 @@ pub(crate) mod tests;
 use crate::ImageSettings;
 use crate::container::spec;
 use crate::container::{exec, probe};
-use crate::daemon::client::Engine;
-use crate::daemon::errors::{RETRY, TRIES};
+use crate::daemon::client::Daemon;
+use crate::daemon::errors::{MAX_TRIES, RETRY_INTERVAL};
 use crate::daemon::images;
 use crate::environments::Environments;
-use crate::image_cache::Pulled;
-use crate::labels::Place;
+use crate::image_cache::PulledImages;
+use crate::labels::Owner;
 use crate::network::firewall;
 use crate::network::gang;
 use agent_core::{Assignment, Key, Observation, Signal};
 use agent_host::crash_points::around;
 use agent_host::{processes, signals};
-use agent_runtime::attempt::container::Record;
+use agent_runtime::attempt::container::ContainerRecord;
 use agent_runtime::attempt::{Attempt, LaunchFailure};
-use agent_runtime::exec::{Program, Visit};
+use agent_runtime::exec::{ExecCommand, ExecSession};
 use agent_runtime::{NodeContext, Progress, Runtime};
-use exit::TOLD;
+use exit::STOP_MARKER;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use rustix::process::Pid;
-use state::{Known, Shared};
+use state::{RankState, Shared};
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::IpAddr;
@@ -41,9 +41,9 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long those of a container may be looked at that are to hear of a signal, before the engine is asked to send it.
-const TELL_WITHIN: Duration = Duration::from_secs(2);
+const DIRECT_SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often an engine that was away when the agent started is looked for.
-const LOOK_FOR_ENGINE: Duration = Duration::from_secs(5);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What is known without an engine of the attempt with this folder: that it was started, and its first process if it still
 /// lives. Nothing where it never was.
@@ -51,19 +51,19 @@ const LOOK_FOR_ENGINE: Duration = Duration::from_secs(5);
 /// # Errors
 ///
 /// What was written down of it cannot be read.
-pub fn known_without_engine(
+pub fn inspect_without_daemon(
     attempt: &Path,
 ) -> Result<Option<(Observation, Option<u32>)>, LaunchFailure> {
-    let record = Record::read(attempt)?;
+    let record = ContainerRecord::read(attempt)?;
     Ok(record.map(|record| {
-        let first = processes::first_inside(&record.container);
+        let first = processes::container_init(&record.container);
         (record.running(), first)
     }))
 }
 
 /// The local engine, for people.
 #[derive(Debug, Clone)]
-pub struct About {
+pub struct DaemonInfo {
     /// Its version.
     pub version: String,
     /// Where it keeps images or what containers write, if that disk is nearly full.
@@ -75,11 +75,15 @@ pub struct About {
 /// # Errors
 ///
 /// None answers.
-pub async fn about() -> Result<About, LaunchFailure> {
-    let engine = Engine::connect(None).await?;
-    Ok(About {
-        full_folder: engine.ability().store.full_folder().map(Path::to_owned),
-        version: engine.version,
+pub async fn daemon_info() -> Result<DaemonInfo, LaunchFailure> {
+    let daemon = Daemon::connect(None).await?;
+    Ok(DaemonInfo {
+        full_folder: daemon
+            .capabilities()
+            .store
+            .full_folder()
+            .map(Path::to_owned),
+        version: daemon.version,
     })
 }
 
@@ -88,9 +92,9 @@ pub async fn about() -> Result<About, LaunchFailure> {
 pub struct DockerRuntime {
     shared: Arc<Shared>,
     /// Keeps [`Shared::images`] and what the engine can do true.
-    _following: AbortOnDropHandle<()>,
+    _daemon_task: AbortOnDropHandle<()>,
     /// Keeps the firewall's rules for containers.
-    _guarding: AbortOnDropHandle<()>,
+    _firewall_task: AbortOnDropHandle<()>,
 }
 
 impl DockerRuntime {
@@ -100,40 +104,40 @@ impl DockerRuntime {
         agent_folder: &Path,
         images: ImageSettings,
     ) -> Result<Arc<Self>, LaunchFailure> {
-        let engine = Engine::connect(images.logins.clone()).await?;
-        let place = Place::new(agent_folder, &context.node);
-        let kept_out = firewall::keep_containers_out(&engine.ability()).await;
+        let daemon = Daemon::connect(images.credentials_file.clone()).await?;
+        let owner = Owner::new(agent_folder, &context.node);
+        let firewall_result = firewall::ensure_rules(&daemon.capabilities()).await;
         let mut gang_address = context.address;
         if gang_address.is_some() {
-            let able = match kept_out {
-                Ok(()) => gang::check(&place).await,
-                unable => unable,
+            let support = match firewall_result {
+                Ok(()) => gang::check(&owner).await,
+                failed => failed,
             };
-            if let Err(why) = able {
-                tracing::warn!(%why, "gangs in containers share this node's network");
+            if let Err(error) = support {
+                tracing::warn!(%error, "gangs in containers share this node's network");
                 gang_address = None;
             }
         }
         let shared = Arc::new(Shared {
             context,
-            engine,
-            pulled: Pulled::of(agent_folder, images.limit),
+            daemon,
+            pulled: PulledImages::of(agent_folder, images.limit),
             images: Mutex::default(),
-            environments: Environments::new(images, place.clone(), agent_folder),
-            place,
+            environments: Environments::new(images, owner.clone(), agent_folder),
+            owner,
             gang_address,
-            needed: Mutex::default(),
+            pinned: Mutex::default(),
             prepared: Mutex::default(),
-            known: Mutex::default(),
-            trouble: Mutex::default(),
+            ranks: Mutex::default(),
+            health_warning: Mutex::default(),
             handle: Handle::current(),
         });
-        let following = tokio::spawn(Arc::clone(&shared).follow_engine());
-        let guarding = tokio::spawn(Arc::clone(&shared).guard_firewall());
+        let daemon_task = tokio::spawn(Arc::clone(&shared).watch_daemon());
+        let firewall_task = tokio::spawn(Arc::clone(&shared).guard_firewall());
         Ok(Arc::new(Self {
             shared,
-            _following: AbortOnDropHandle::new(following),
-            _guarding: AbortOnDropHandle::new(guarding),
+            _daemon_task: AbortOnDropHandle::new(daemon_task),
+            _firewall_task: AbortOnDropHandle::new(firewall_task),
         }))
     }
 
@@ -144,7 +148,7 @@ impl DockerRuntime {
         images: ImageSettings,
     ) -> Arc<Self> {
         loop {
-            tokio::time::sleep(LOOK_FOR_ENGINE).await;
+            tokio::time::sleep(RECONNECT_INTERVAL).await;
             let found = Self::connect(Arc::clone(&context), agent_folder, images.clone()).await;
             if let Ok(runtime) = found {
                 return runtime;
@@ -153,7 +157,7 @@ impl DockerRuntime {
     }
 
     /// The same as to adopt, from an engine that may be away again.
-    pub async fn adopt_patiently(&self, attempts: Vec<Arc<Attempt>>) -> Vec<(Key, Observation)> {
+    pub async fn adopt_with_retry(&self, attempts: Vec<Arc<Attempt>>) -> Vec<(Key, Observation)> {
         loop {
             match self.adopt(attempts.clone()).await {
                 Ok(found) => return found,
@@ -161,7 +165,7 @@ impl DockerRuntime {
                     tracing::warn!(%error, "the container engine does not tell yet what it runs")
                 }
             }
-            tokio::time::sleep(LOOK_FOR_ENGINE).await;
+            tokio::time::sleep(RECONNECT_INTERVAL).await;
         }
     }
 }
@@ -192,14 +196,14 @@ impl Runtime for DockerRuntime {
         let shared = Arc::clone(&self.shared);
         let key = attempt.key();
         {
-            let mut known = shared.known();
-            match known.get(&key) {
-                Some(Known::Starting { .. }) => return,
-                Some(Known::Running { seen, .. } | Known::Ended { seen }) => {
-                    shared.tell(key, seen.clone());
+            let mut ranks = shared.ranks();
+            match ranks.get(&key) {
+                Some(RankState::Starting { .. }) => return,
+                Some(RankState::Running { observation, .. } | RankState::Ended { observation }) => {
+                    shared.report(key, observation.clone());
                     return;
                 }
-                None => known.insert(key, Known::Starting { pending: None }),
+                None => ranks.insert(key, RankState::Starting { pending: None }),
             };
         }
         self.shared
@@ -208,60 +212,60 @@ impl Runtime for DockerRuntime {
     }
 
     fn signal(&self, key: Key, signal: Signal) {
-        match self.shared.known().get_mut(&key) {
-            Some(Known::Starting { pending }) => *pending = Some(signal),
-            Some(Known::Running { .. }) => Arc::clone(&self.shared).send(key, signal),
-            Some(Known::Ended { .. }) | None => {}
+        match self.shared.ranks().get_mut(&key) {
+            Some(RankState::Starting { pending }) => *pending = Some(signal),
+            Some(RankState::Running { .. }) => Arc::clone(&self.shared).send(key, signal),
+            Some(RankState::Ended { .. }) | None => {}
         }
     }
 
-    fn start_beside(
+    fn exec(
         &self,
         attempt: Arc<Attempt>,
-        program: Program,
-    ) -> BoxFuture<'static, Result<Visit, String>> {
+        program: ExecCommand,
+    ) -> BoxFuture<'static, Result<ExecSession, String>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            let name = shared.place.name(attempt.key());
-            exec::start(&shared.engine, &name, program).await
+            let name = shared.owner.container_name(attempt.key());
+            exec::start(&shared.daemon, &name, program).await
         })
     }
 
     fn forget(&self, key: Key) {
         self.shared.prepared().remove(&key);
-        self.shared.needed().remove(&key);
+        self.shared.pinned().remove(&key);
         self.shared.environments.forget(key);
-        self.shared.known().remove(&key);
+        self.shared.ranks().remove(&key);
         let shared = Arc::clone(&self.shared);
-        let name = shared.place.name(key);
-        self.shared.handle.spawn(shared.clear_patiently(name));
+        let name = shared.owner.container_name(key);
+        self.shared.handle.spawn(shared.clean_up_with_retry(name));
     }
 
     fn enforcement(&self, assignment: &Assignment) -> String {
         let shared = &self.shared;
-        spec::enforcement(assignment, &shared.context, &shared.engine.ability())
+        spec::enforcement(assignment, &shared.context, &shared.daemon.capabilities())
     }
 
-    fn folders(&self) -> Vec<PathBuf> {
-        self.shared.engine.ability().store.folders.clone()
+    fn storage_folders(&self) -> Vec<PathBuf> {
+        self.shared.daemon.capabilities().store.folders.clone()
     }
 
     fn images(&self) -> Option<Arc<BTreeSet<String>>> {
         self.shared.images().clone()
     }
 
-    fn try_out(&self) -> BoxFuture<'static, Result<(), LaunchFailure>> {
+    fn probe(&self) -> BoxFuture<'static, Result<(), LaunchFailure>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { probe::run(&shared.engine, &shared.place).await })
+        Box::pin(async move { probe::run(&shared.daemon, &shared.owner).await })
     }
 
-    fn trouble(&self) -> Option<String> {
-        let trouble = self.shared.trouble.lock();
+    fn health_problem(&self) -> Option<String> {
+        let trouble = self.shared.health_warning.lock();
         trouble.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn engine(&self) -> Option<PathBuf> {
-        Some(self.shared.engine.socket().to_owned())
+    fn daemon_socket(&self) -> Option<PathBuf> {
+        Some(self.shared.daemon.socket().to_owned())
     }
 
     fn gang_address(&self) -> Option<IpAddr> {
@@ -270,12 +274,14 @@ impl Runtime for DockerRuntime {
 
     fn processes(&self) -> Vec<(Key, u32)> {
         self.shared
-            .known()
+            .ranks()
             .iter()
-            .filter_map(|(key, known)| match known {
+            .filter_map(|(key, state)| match state {
                 // 0: it had ended when it was looked at, and its end is about to be told.
-                Known::Running { process, .. } if *process > 0 => Some((*key, *process)),
-                Known::Starting { .. } | Known::Running { .. } | Known::Ended { .. } => None,
+                RankState::Running { process, .. } if *process > 0 => Some((*key, *process)),
+                RankState::Starting { .. }
+                | RankState::Running { .. }
+                | RankState::Ended { .. } => None,
             })
             .collect()
     }
@@ -284,106 +290,113 @@ impl Runtime for DockerRuntime {
 impl Shared {
     /// Looks which images are here whenever the engine says that one came or went. An engine that was away has them
     /// still when it is back, and may have other settings.
-    async fn follow_engine(self: Arc<Self>) {
+    async fn watch_daemon(self: Arc<Self>) {
         loop {
-            let names = || self.engine.image_names();
-            let mut listed = std::pin::pin!(images::listed(self.engine.image_changes(), names));
+            let names = || self.daemon.image_names();
+            let mut listed =
+                std::pin::pin!(images::watch_names(self.daemon.image_changes(), names));
             while let Some(names) = listed.next().await {
                 *self.images() = Some(Arc::new(names));
             }
-            tokio::time::sleep(RETRY).await;
-            while let Err(error) = self.engine.learn_ability().await {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            while let Err(error) = self.daemon.refresh_capabilities().await {
                 tracing::debug!(%error, "waiting for the engine");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
 
     /// Adds the firewall's rules for containers again when somebody has removed them, as a reload does.
     async fn guard_firewall(self: Arc<Self>) {
-        let mut kept = None;
+        let mut previous = None;
         loop {
-            let ability = self.engine.ability();
-            let now = Some((ability.bridge.clone(), firewall::listed().await));
-            if now != kept {
-                let is_first = kept.is_none();
-                let trouble = match firewall::keep_containers_out(&ability).await {
+            let capabilities = self.daemon.capabilities();
+            let now = Some((capabilities.bridge.clone(), firewall::list_rules().await));
+            if now != previous {
+                let is_first = previous.is_none();
+                let trouble = match firewall::ensure_rules(&capabilities).await {
                     Ok(()) => None,
                     // No container has a way to anything.
-                    Err(_) if ability.bridge.is_none() => None,
-                    Err(why) => Some(format!(
-                        "containers reach what a cloud tells its machines alone, as the node's credentials: {why}"
+                    Err(_) if capabilities.bridge.is_none() => None,
+                    Err(error) => Some(format!(
+                        "containers reach what a cloud tells its machines alone, as the node's credentials: {error}"
                     )),
                 };
-                self.take_trouble(trouble);
-                kept = Some((ability.bridge.clone(), firewall::listed().await));
-                if !is_first && kept != now {
+                self.set_health_warning(trouble);
+                previous = Some((capabilities.bridge.clone(), firewall::list_rules().await));
+                if !is_first && previous != now {
                     tracing::warn!(
                         "somebody had removed the firewall's rules for containers: they are there again"
                     );
                 }
             }
-            tokio::time::sleep(firewall::LOOK_EVERY).await;
+            tokio::time::sleep(firewall::CHECK_INTERVAL).await;
         }
     }
 
-    fn take_trouble(&self, trouble: Option<String>) {
-        let mut known = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(trouble) = trouble.as_deref().filter(|_| trouble != *known) {
+    fn set_health_warning(&self, trouble: Option<String>) {
+        let mut current = self
+            .health_warning
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(trouble) = trouble.as_deref().filter(|_| trouble != *current) {
             tracing::warn!("{trouble}");
         }
-        *known = trouble;
+        *current = trouble;
     }
 
     fn send(self: Arc<Self>, key: Key, signal: Signal) {
         let handle = self.handle.clone();
         handle.spawn(async move {
-            let name = self.place.name(key);
+            let name = self.owner.container_name(key);
             let shared = Arc::clone(&self);
             // Whoever looks at a process that hangs in a driver may hang, too.
-            let told = tokio::task::spawn_blocking(move || shared.reach(key, signal));
-            if let Ok(Ok(true)) = tokio::time::timeout(TELL_WITHIN, told).await {
+            let sent = tokio::task::spawn_blocking(move || shared.signal_directly(key, signal));
+            if let Ok(Ok(true)) = tokio::time::timeout(DIRECT_SIGNAL_TIMEOUT, sent).await {
                 return;
             }
-            for _ in 0..TRIES {
-                match self.engine.kill(&name, signal).await {
+            for _ in 0..MAX_TRIES {
+                match self.daemon.kill(&name, signal).await {
                     Ok(()) => return,
                     Err(error) => {
                         tracing::warn!(member = %key, %error, "cannot signal the container yet");
                     }
                 }
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         });
     }
 
     /// Has the command end, and what a shell has started, or warns whoever listens: by way of the engine those would be
     /// told, too, that do no more than load data. Whether that is done.
-    fn reach(&self, key: Key, signal: Signal) -> bool {
-        let (process, told) = match self.known().get(&key) {
-            Some(Known::Running {
+    fn signal_directly(&self, key: Key, signal: Signal) -> bool {
+        let (process, marker) = match self.ranks().get(&key) {
+            Some(RankState::Running {
                 process, folder, ..
-            }) => (Pid::from_raw(process.cast_signed()), folder.join(TOLD)),
+            }) => (
+                Pid::from_raw(process.cast_signed()),
+                folder.join(STOP_MARKER),
+            ),
             _ => return false,
         };
         // The first process waits for the command, which is its oldest child, and for whatever else has lost its parent.
-        let mut started = process.map(processes::children).into_iter().flatten();
+        let mut children = process.map(processes::children).into_iter().flatten();
         match signal {
             // A program that saves its work takes a second time for the last word.
-            Signal::Terminate if told.exists() => true,
+            Signal::Terminate if marker.exists() => true,
             Signal::Terminate | Signal::Kill => {
-                let _place = around("tell", "a container to end");
-                let is_told =
-                    signal == Signal::Terminate && started.next().is_some_and(signals::terminate);
+                let _crash_point = around("tell", "a container to end");
+                let is_sent =
+                    signal == Signal::Terminate && children.next().is_some_and(signals::terminate);
                 // Also before the engine is asked to: its events do not say who asked.
-                if let Err(error) = fs::write(&told, "") {
+                if let Err(error) = fs::write(&marker, "") {
                     tracing::warn!(member = %key, %error, "nobody will know that this agent told it to end");
                 }
-                is_told
+                is_sent
             }
             Signal::Warn(_) => {
-                let program = started.next();
-                program.is_some_and(|program| signals::warn(program, signals::kernels(signal)))
+                let program = children.next();
+                program.is_some_and(|program| signals::warn(program, signals::to_os_signal(signal)))
             }
         }
     }

@@ -11,63 +11,63 @@ impl Shared {
     pub(super) async fn image(
         &self,
         key: Key,
-        asked: &str,
+        name: &str,
         progress: &Progress,
     ) -> Result<Image, LaunchFailure> {
-        let known = self.find_image(key, asked).await?;
-        if let Some(known) = &known {
-            let is_pulled = self.pulled.has(asked, &known.id);
-            if !self.engine.has_moved(asked, known, is_pulled).await {
-                self.note_use(asked, None);
-                return Ok(known.clone());
+        let local = self.find_image(key, name).await?;
+        if let Some(local) = &local {
+            let is_pulled = self.pulled.has(name, &local.id);
+            if !self.daemon.is_outdated(name, local, is_pulled).await {
+                self.record_use(name, None);
+                return Ok(local.clone());
             }
         }
-        let pulled = self.engine.pull(asked, |detail| progress.report(detail));
-        match (pulled.await, known) {
+        let pulled = self.daemon.pull(name, |detail| progress.report(detail));
+        match (pulled.await, local) {
             (Ok(()), before) => {
-                let pulled = self.find_image(key, asked).await?;
+                let pulled = self.find_image(key, name).await?;
                 if let Some(before) = before {
-                    self.let_go(&before.id).await;
+                    self.remove_superseded(&before.id).await;
                 }
-                self.note_use(asked, pulled.as_ref().map(|image| image.id.as_str()));
-                self.pulled.evict(&self.engine).await;
+                self.record_use(name, pulled.as_ref().map(|image| image.id.as_str()));
+                self.pulled.evict(&self.daemon).await;
                 pulled.ok_or_else(|| {
                     LaunchFailure::node(format!(
-                        "image {asked} was removed as soon as it was pulled"
+                        "image {name} was removed as soon as it was pulled"
                     ))
                 })
             }
             (Err(failure), None) => Err(failure),
-            (Err(failure), Some(known)) => {
+            (Err(failure), Some(local)) => {
                 progress.report(format!(
-                    "going on with the older {asked} of this node: {failure}"
+                    "going on with the older {name} of this node: {failure}"
                 ));
-                self.note_use(asked, None);
-                Ok(known)
+                self.record_use(name, None);
+                Ok(local)
             }
         }
     }
 
     /// The image that a name means here, which the member needs from now on.
     async fn find_image(&self, key: Key, name: &str) -> Result<Option<Image>, LaunchFailure> {
-        let found = self.engine.image(name).await?;
+        let found = self.daemon.image(name).await?;
         if let Some(image) = &found {
-            self.needed().insert(key, image.id.clone());
+            self.pinned().insert(key, image.id.clone());
         }
         Ok(found)
     }
 
     /// With the id of an image that was pulled just now.
-    fn note_use(&self, image: &str, pulled: Option<&str>) {
-        if let Err(error) = self.pulled.note(image, pulled) {
+    fn record_use(&self, image: &str, pulled: Option<&str>) {
+        if let Err(error) = self.pulled.record_use(image, pulled) {
             tracing::warn!(image, %error, "nobody will know that it was used");
         }
     }
 
     /// Removes an image that has lost its name, unless a run needs it.
-    async fn let_go(&self, image: &str) {
-        let is_needed = self.needed().values().any(|needed| needed == image);
-        if !is_needed && let Err(error) = self.engine.remove_unnamed(image).await {
+    async fn remove_superseded(&self, image: &str) {
+        let is_pinned = self.pinned().values().any(|pinned| pinned == image);
+        if !is_pinned && let Err(error) = self.daemon.remove_if_untagged(image).await {
             tracing::warn!(image, %error, "an image without a name stays");
         }
     }

@@ -13,7 +13,7 @@ const FILE: &str = "container.json";
 
 /// The start of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct ContainerRecord {
     /// The container's id.
     pub container: String,
     /// Start time, on `CLOCK_BOOTTIME`.
@@ -24,9 +24,9 @@ pub struct Record {
     is_asked_for: bool,
 }
 
-impl Record {
+impl ContainerRecord {
     /// For a container that is about to be started.
-    pub fn asked_for(container: &str) -> Self {
+    pub fn requested(container: &str) -> Self {
         Self {
             is_asked_for: true,
             ..Self::now(container)
@@ -35,8 +35,8 @@ impl Record {
 
     /// With the true start, once the engine says it. A busy one takes seconds to start a container, which are no part of the
     /// run's time. A clock that was set since moves it to no time before the engine was asked.
-    pub fn started(self, engine_says: Option<Now>) -> Self {
-        let Some(started) = engine_says.filter(|_| self.is_asked_for) else {
+    pub fn started(self, actual: Option<Now>) -> Self {
+        let Some(started) = actual.filter(|_| self.is_asked_for) else {
             return self;
         };
         Self {
@@ -99,10 +99,10 @@ impl Record {
 }
 
 /// The member to which a container with these labels belongs.
-pub fn labelled_key(labels: &HashMap<String, String>) -> Option<Key> {
-    let [run, attempt, member] =
+pub fn key_from_labels(labels: &HashMap<String, String>) -> Option<Key> {
+    let [run, attempt, rank] =
         ["run", "attempt", "member"].map(|name| labels.get(&format!("platform.{name}")));
-    format!("{}-{}-{}", run?, attempt?, member?).parse().ok()
+    format!("{}-{}-{}", run?, attempt?, rank?).parse().ok()
 }
 
 #[cfg(test)]
@@ -110,22 +110,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_that_an_engine_takes_to_start_a_container_is_not_the_runs() {
+    fn start_latency_does_not_count_as_run_time() {
         let at = |us: u64| Now {
             boottime_us: us,
             wall_us: 1_000 + us,
         };
-        let asked = Record {
+        let requested = ContainerRecord {
             container: "c".to_owned(),
             started_boottime_us: 50,
             started_at_us: 1_050,
             is_asked_for: true,
         };
-        let started = asked.clone().started(Some(at(90)));
+        let started = requested.clone().started(Some(at(90)));
         assert_eq!(started.started_boottime_us, 90);
         assert_eq!(started.started_at_us, 1_090);
         // The engine is believed once: its clock may be set later.
         assert_eq!(started.clone().started(Some(at(95))), started);
-        assert_eq!(asked.started(Some(at(10))).started_boottime_us, 50);
+        assert_eq!(requested.started(Some(at(10))).started_boottime_us, 50);
     }
 }

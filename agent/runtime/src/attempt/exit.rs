@@ -14,9 +14,9 @@ const EXIT: &str = "exit.json";
 /// [`write_exit`] writes here before it renames.
 const NEW_EXIT: &str = "exit.json.new";
 /// Longer than any [`ExitRecord`].
-const EXIT_ROOM_BYTES: usize = 4096;
+const EXIT_RESERVED_BYTES: usize = 4096;
 /// What the launcher saw of a container's end.
-pub const WITNESSED: &str = "container-end";
+pub const CONTAINER_END_FILE: &str = "container-end";
 
 /// `exit.json`: how a workload ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -56,13 +56,13 @@ impl ExitRecord {
 }
 
 /// Reserves disk space for the exit record. If the disk were full by then, the run would count as lost and start again.
-pub fn keep_room_for_exit(folder: &Path) -> io::Result<()> {
-    fs::write(folder.join(NEW_EXIT), [0; EXIT_ROOM_BYTES])
+pub fn reserve_exit_space(folder: &Path) -> io::Result<()> {
+    fs::write(folder.join(NEW_EXIT), [0; EXIT_RESERVED_BYTES])
 }
 
 /// Writes down how a workload has ended, so that a reader sees all of it or nothing, into the room that was kept for it.
 pub fn write_exit(folder: &Path, exit: &ExitRecord) -> io::Result<()> {
-    let _place = agent_host::crash_points::around("persist", EXIT);
+    let _crash_point = agent_host::crash_points::around("persist", EXIT);
     let content = serde_json::to_vec(exit)?;
     let temporary = folder.join(NEW_EXIT);
     // Cut to its length afterwards: cutting it first would give the room away.
@@ -90,7 +90,7 @@ pub fn read_exit(folder: &Path) -> Option<ExitRecord> {
 /// What the launcher saw of a container's end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Witnessed {
+pub enum ContainerEnd {
     /// The engine told it to end.
     Stopped,
     /// It ended without being told to.
@@ -100,11 +100,11 @@ pub enum Witnessed {
 }
 
 /// What the launcher recorded of the container of the attempt with this folder.
-pub fn witnessed(attempt: &Path) -> Option<Witnessed> {
-    serde_json::from_slice(&fs::read(attempt.join(WITNESSED)).ok()?).ok()
+pub fn read_container_end(attempt: &Path) -> Option<ContainerEnd> {
+    serde_json::from_slice(&fs::read(attempt.join(CONTAINER_END_FILE)).ok()?).ok()
 }
 
 /// Whether an engine that sends a container this signal stops it: SIGKILL or SIGTERM. Others only warn.
-pub fn ends(signal: &str) -> bool {
+pub fn is_stop_signal(signal: &str) -> bool {
     matches!(signal, "9" | "15")
 }

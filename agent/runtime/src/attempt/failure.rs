@@ -33,9 +33,9 @@ impl LaunchFailure {
 
     /// The same, with what it is about in front.
     #[must_use]
-    pub fn about(self, what: &str) -> Self {
+    pub fn with_prefix(self, prefix: &str) -> Self {
         Self {
-            message: format!("{what}: {}", self.message),
+            message: format!("{prefix}: {}", self.message),
             ..self
         }
     }

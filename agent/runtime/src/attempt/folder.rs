@@ -17,7 +17,7 @@ pub struct Attempt {
 
 impl Attempt {
     /// Whether it is a pipeline, one of its steps, or a schedule's check of data: all of them run a module of that package.
-    pub fn is_of_pipeline(&self) -> bool {
+    pub fn is_pipeline_run(&self) -> bool {
         let module = self.assignment.workload.command.get(2);
         module.is_some_and(|name| name.starts_with("engineersofai_platform.pipelines"))
     }
@@ -51,7 +51,7 @@ impl Attempt {
             Some(folder)
                 if folder
                     .symlink_metadata("work")
-                    .is_ok_and(|about| about.is_dir()) =>
+                    .is_ok_and(|metadata| metadata.is_dir()) =>
             {
                 beneath::folder(&folder, "work")
             }
@@ -65,8 +65,8 @@ impl Attempt {
     }
 
     /// Adds a line of the platform's to its log.
-    pub fn note(&self, text: &str) {
-        if let Err(error) = logs::note(&self.log(), text) {
+    pub fn log_notice(&self, text: &str) {
+        if let Err(error) = logs::append_notice(&self.log(), text) {
             tracing::warn!(run = %self.key(), %error, text, "cannot write to the run's log");
         }
     }

@@ -19,16 +19,16 @@ use tokio_util::sync::CancellationToken;
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// Only where inotify has run out of watches is a log looked at this often.
-const POLL: Duration = Duration::from_millis(500);
-const CUTS: &str = "log.cuts";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const DROPPED_RANGES_FILE: &str = "log.cuts";
 /// How many bytes of a log are the platform's own words.
-const NOTED: &str = "log.noted";
+const NOTICE_BYTES_FILE: &str = "log.noted";
 /// How often logs are held against their limits.
-pub const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// What may be written in that time: 25 MiB a second are no words for anybody.
-const BURST_BYTES: u64 = 128 << 20;
+const MAX_BURST_BYTES: u64 = 128 << 20;
 /// Length of a log when it was last looked at, where this agent has not: nobody knows how fast it grew.
-const NEVER: u64 = u64::MAX;
+const UNKNOWN_LENGTH: u64 = u64::MAX;
 
 /// How much of a log a node keeps.
 #[derive(Debug, Clone, Copy)]
@@ -41,31 +41,31 @@ struct Limits {
 
 /// Holds the logs of a node to their limits.
 #[derive(Debug, Clone)]
-pub struct Keeper {
+pub struct LogLimiter {
     limits: Limits,
     /// How long each was when it was last looked at.
     lengths: Arc<Mutex<HashMap<PathBuf, u64>>>,
 }
 
-impl Keeper {
+impl LogLimiter {
     /// One that leaves so much of each.
     pub fn new(log_bytes: u64) -> Self {
         Self {
             limits: Limits {
                 log_bytes,
-                burst_bytes: BURST_BYTES,
+                burst_bytes: MAX_BURST_BYTES,
             },
             lengths: Arc::default(),
         }
     }
 
     /// To be called each [`LOOK_EVERY`] with the folders of all attempts that live. Blocks for the disk.
-    pub fn look(&self, folders: Vec<PathBuf>) {
+    pub fn check(&self, folders: Vec<PathBuf>) {
         let mut lengths = self.lengths.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::take(&mut *lengths);
         for folder in folders {
-            let looked_at = before.get(&folder).copied().unwrap_or(NEVER);
-            match enforce(&folder, looked_at, self.limits) {
+            let last_length = before.get(&folder).copied().unwrap_or(UNKNOWN_LENGTH);
+            match enforce(&folder, last_length, self.limits) {
                 Ok(length) => {
                     lengths.insert(folder, length);
                 }
@@ -79,7 +79,7 @@ impl Keeper {
 
 /// A part of a log that was dropped to keep within the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Cut {
+pub struct DroppedRange {
     /// First byte dropped.
     from: u64,
     /// First byte kept again.
@@ -88,125 +88,130 @@ pub struct Cut {
     is_burst: bool,
 }
 
-impl Cut {
+impl DroppedRange {
     fn length(self) -> u64 {
         self.to - self.from
     }
 
     /// The line a reader sees in place of what was dropped.
     fn marker(self) -> String {
-        let why = match self.is_burst {
+        let reason = match self.is_burst {
             true => "it was written faster than the node keeps up with",
             false => "it passed the node's cap",
         };
         let dropped = self.length();
-        format!("\n[platform: {dropped} bytes of this log were dropped here, {why}]\n")
+        format!("\n[platform: {dropped} bytes of this log were dropped here, {reason}]\n")
     }
 }
 
 /// The cuts of an attempt's log, in their order; most logs have none.
-pub fn cuts(folder: &Path) -> Vec<Cut> {
-    let kept = fs::read(folder.join(CUTS)).ok();
-    let cuts = kept.and_then(|kept| serde_json::from_slice(&kept).ok());
-    cuts.unwrap_or_default()
+pub fn dropped_ranges(folder: &Path) -> Vec<DroppedRange> {
+    let json = fs::read(folder.join(DROPPED_RANGES_FILE)).ok();
+    let ranges = json.and_then(|json| serde_json::from_slice(&json).ok());
+    ranges.unwrap_or_default()
 }
 
 /// What is to be dropped of a log that was `looked_at` when it was last looked at and is `length` now: of either the
 /// first and the last half of what may stay do. A quarter of slack, so that a steady writer is not cut at every look.
-fn due(cuts: &[Cut], looked_at: u64, length: u64, limits: Limits) -> Option<Cut> {
-    let is_past = |bytes: u64, limit: u64| bytes > limit + limit / 4;
-    if is_past(length.saturating_sub(looked_at), limits.burst_bytes) {
+fn range_to_drop(
+    ranges: &[DroppedRange],
+    last_length: u64,
+    length: u64,
+    limits: Limits,
+) -> Option<DroppedRange> {
+    let exceeds = |bytes: u64, limit: u64| bytes > limit + limit / 4;
+    if exceeds(length.saturating_sub(last_length), limits.burst_bytes) {
         let half = limits.burst_bytes / 2;
-        return Some(Cut {
-            from: looked_at + half,
+        return Some(DroppedRange {
+            from: last_length + half,
             to: length - half,
             is_burst: true,
         });
     }
     // A workload may cut its log short itself.
-    let kept = length.saturating_sub(cuts.iter().map(|cut| cut.length()).sum());
+    let retained = length.saturating_sub(ranges.iter().map(|range| range.length()).sum());
     let half = limits.log_bytes / 2;
-    is_past(kept, limits.log_bytes).then(|| Cut {
-        from: offset_after(cuts, half),
-        to: offset_after(cuts, kept - half),
+    exceeds(retained, limits.log_bytes).then(|| DroppedRange {
+        from: offset_after(ranges, half),
+        to: offset_after(ranges, retained - half),
         is_burst: false,
     })
 }
 
 /// Where a log stands after so many bytes that are still there.
-fn offset_after(cuts: &[Cut], kept: u64) -> u64 {
-    cuts.iter().fold(kept, |offset, cut| {
-        if offset <= cut.from {
+fn offset_after(ranges: &[DroppedRange], retained: u64) -> u64 {
+    ranges.iter().fold(retained, |offset, range| {
+        if offset <= range.from {
             offset
         } else {
-            offset + cut.length()
+            offset + range.length()
         }
     })
 }
 
 /// Keeps a log within its limits by giving back the disk of what is dropped, and answers its length, for the next look.
 /// Offsets stay true, because the file keeps its length.
-fn enforce(folder: &Path, looked_at: u64, limits: Limits) -> io::Result<u64> {
+fn enforce(folder: &Path, last_length: u64, limits: Limits) -> io::Result<u64> {
     let log = folder.join("log");
-    let about = match fs::metadata(&log) {
-        Ok(about) => about,
+    let metadata = match fs::metadata(&log) {
+        Ok(metadata) => metadata,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         Err(error) => return Err(error),
     };
-    let length = about.len();
-    let mut cuts = cuts(folder);
-    let new = due(&cuts, looked_at, length, limits);
-    if let Some(cut) = new {
-        cuts.retain(|earlier| earlier.to <= cut.from || earlier.from >= cut.to);
-        cuts.push(cut);
-        cuts.sort_unstable_by_key(|cut| cut.from);
+    let length = metadata.len();
+    let mut ranges = dropped_ranges(folder);
+    let new = range_to_drop(&ranges, last_length, length, limits);
+    if let Some(range) = new {
+        ranges.retain(|earlier| earlier.to <= range.from || earlier.from >= range.to);
+        ranges.push(range);
+        ranges.sort_unstable_by_key(|range| range.from);
         // The record first: a reader must not take the hole for zeros that the workload wrote.
-        agent_host::disk::replace(folder, CUTS, &serde_json::to_vec(&cuts)?)?;
+        agent_host::disk::replace(folder, DROPPED_RANGES_FILE, &serde_json::to_vec(&ranges)?)?;
     }
     // An agent before this one may have died with the record written and the disk not given back.
-    let dropped = match looked_at {
-        NEVER => cuts.as_slice(),
+    let dropped = match last_length {
+        UNKNOWN_LENGTH => ranges.as_slice(),
         _ => new.as_slice(),
     };
     if !dropped.is_empty() {
         let file = OpenOptions::new().write(true).open(log)?;
         let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        for cut in dropped {
-            fallocate(&file, hole, cut.from, cut.length())?;
+        for range in dropped {
+            fallocate(&file, hole, range.from, range.length())?;
         }
         // Its time stays that of the workload's last words.
-        file.set_modified(about.modified()?)?;
+        file.set_modified(metadata.modified()?)?;
     }
     Ok(length)
 }
 
 /// How much of a log others wrote than [`note`]; 0 where there is none.
-pub fn said_bytes(log: &Path) -> io::Result<u64> {
+pub fn output_bytes(log: &Path) -> io::Result<u64> {
     let file = match File::open(log) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         opened => opened?,
     };
     flock(&file, FlockOperation::LockShared)?;
-    Ok(file.metadata()?.len().saturating_sub(noted_bytes(log)))
+    Ok(file.metadata()?.len().saturating_sub(notice_bytes(log)))
 }
 
-fn noted_bytes(log: &Path) -> u64 {
-    let noted = fs::read_to_string(log.with_file_name(NOTED)).ok();
-    noted.and_then(|noted| noted.parse().ok()).unwrap_or(0)
+fn notice_bytes(log: &Path) -> u64 {
+    let count = fs::read_to_string(log.with_file_name(NOTICE_BYTES_FILE)).ok();
+    count.and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
 /// The last of a log, at most so many bytes.
-pub fn tail(log: &Path, most_bytes: u16) -> io::Result<Vec<u8>> {
+pub fn tail(log: &Path, max_bytes: u16) -> io::Result<Vec<u8>> {
     let file = File::open(log)?;
-    let start = file.metadata()?.len().saturating_sub(most_bytes.into());
-    let mut content = vec![0; most_bytes.into()];
+    let start = file.metadata()?.len().saturating_sub(max_bytes.into());
+    let mut content = vec![0; max_bytes.into()];
     let read = file.read_at(&mut content, start)?;
     content.truncate(read);
     Ok(content)
 }
 
 /// Adds a line of the platform's own to a log, on a line of its own.
-pub fn note(log: &Path, text: &str) -> io::Result<()> {
+pub fn append_notice(log: &Path, text: &str) -> io::Result<()> {
     use std::io::Write;
     let mut file = OpenOptions::new()
         .create(true)
@@ -214,8 +219,8 @@ pub fn note(log: &Path, text: &str) -> io::Result<()> {
         .read(true)
         .open(log)?;
     flock(&file, FlockOperation::LockExclusive)?;
-    let about = file.metadata()?;
-    let length = about.len();
+    let metadata = file.metadata()?;
+    let length = metadata.len();
     let mut last = [b'\n'];
     if length > 0 {
         file.read_exact_at(&mut last, length - 1)?;
@@ -224,27 +229,27 @@ pub fn note(log: &Path, text: &str) -> io::Result<()> {
     let line = format!("{before}[platform: {text}]\n");
     // Counted first: whoever goes on copying a container's output leaves out as much as was copied, and would
     // rather copy a line twice than lose one.
-    let noted = noted_bytes(log) + line.len() as u64;
+    let count = notice_bytes(log) + line.len() as u64;
     let folder = log.parent().unwrap_or(Path::new("."));
-    agent_host::disk::replace(folder, NOTED, noted.to_string().as_bytes())?;
+    agent_host::disk::replace(folder, NOTICE_BYTES_FILE, count.to_string().as_bytes())?;
     // One write, so that it stays whole beside what the workload writes.
     file.write_all(line.as_bytes())?;
     // Its time stays that of the workload's last words.
-    file.set_modified(about.modified()?)
+    file.set_modified(metadata.modified()?)
 }
 
 /// Where a log goes on for who has seen so many bytes of it, and how many of a marker's are among those.
-fn after_seen(cuts: &[Cut], seen: u64) -> (u64, usize) {
+fn to_file_offset(ranges: &[DroppedRange], seen: u64) -> (u64, usize) {
     // As if nothing had been dropped, until a cut says otherwise.
     let mut offset = seen;
-    for cut in cuts {
-        let Some(behind) = offset.checked_sub(cut.from) else {
+    for range in ranges {
+        let Some(distance) = offset.checked_sub(range.from) else {
             break;
         };
-        let marker = cut.marker().len();
-        match usize::try_from(behind) {
-            Ok(behind) if behind < marker => return (cut.from, behind),
-            _ => offset = cut.to + behind - marker as u64,
+        let marker = range.marker().len();
+        match usize::try_from(distance) {
+            Ok(distance) if distance < marker => return (range.from, distance),
+            _ => offset = range.to + distance - marker as u64,
         }
     }
     (offset, 0)
@@ -252,15 +257,20 @@ fn after_seen(cuts: &[Cut], seen: u64) -> (u64, usize) {
 
 /// One piece of a log as a reader sees it, and the offset after it.
 pub fn read_at(folder: &Path, file: &File, offset: u64) -> io::Result<(Vec<u8>, u64)> {
-    let mut most = CHUNK_BYTES;
+    let mut max_bytes = CHUNK_BYTES;
     // The first one that does not lie before.
-    if let Some(cut) = cuts(folder).into_iter().find(|cut| offset < cut.to) {
-        if cut.from <= offset {
-            return Ok((cut.marker().into_bytes(), cut.to));
+    if let Some(range) = dropped_ranges(folder)
+        .into_iter()
+        .find(|range| offset < range.to)
+    {
+        if range.from <= offset {
+            return Ok((range.marker().into_bytes(), range.to));
         }
-        most = usize::try_from(cut.from - offset).unwrap_or(most).min(most);
+        max_bytes = usize::try_from(range.from - offset)
+            .unwrap_or(max_bytes)
+            .min(max_bytes);
     }
-    let mut content = vec![0; most];
+    let mut content = vec![0; max_bytes];
     let read = file.read_at(&mut content, offset)?;
     content.truncate(read);
     Ok((content, offset + read as u64))
@@ -290,7 +300,7 @@ pub async fn serve(
         let out = out.clone();
         async move { out.send(message).await.is_ok() }
     };
-    let (mut place, mut seen) = after_seen(&cuts(&folder), offset);
+    let (mut file_offset, mut seen) = to_file_offset(&dropped_ranges(&folder), offset);
     // The folder is watched, because the log may not be there yet.
     let mut changes = if follow { watch(&folder) } else { None };
     loop {
@@ -298,7 +308,7 @@ pub async fn serve(
         let last = !follow || ended.is_cancelled();
         match File::open(folder.join("log")) {
             Ok(file) => loop {
-                match read_at(&folder, &file, place) {
+                match read_at(&folder, &file, file_offset) {
                     Ok((content, _)) if content.is_empty() => break,
                     Ok((mut content, next)) => {
                         content.drain(..std::mem::take(&mut seen).min(content.len()));
@@ -307,7 +317,7 @@ pub async fn serve(
                             return;
                         }
                         offset += length;
-                        place = next;
+                        file_offset = next;
                     }
                     Err(error) => {
                         let _ = chunk(offset, Vec::new(), true, error.to_string()).await;
@@ -332,7 +342,7 @@ pub async fn serve(
                 Some(changes) => {
                     let _ = changes.next().await;
                 }
-                None => tokio::time::sleep(POLL).await,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         };
         tokio::select! {
@@ -379,7 +389,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_followed_log_without_a_newline_and_with_escapes_arrives_byte_for_byte() {
+    async fn follow_preserves_partial_lines_and_escapes() {
         let folder = tempfile::tempdir().unwrap();
         let (out, mut messages) = mpsc::channel(4);
         let ended = CancellationToken::new();
@@ -391,10 +401,10 @@ mod tests {
             ended.clone(),
             out,
         ));
-        let piece = b"\x1b[2K\r\xff\xfe 50%".repeat(20_000);
+        let output = b"\x1b[2K\r\xff\xfe 50%".repeat(20_000);
         let mut file = File::create(folder.path().join("log")).unwrap();
         for _ in 0..3 {
-            file.write_all(&piece).unwrap();
+            file.write_all(&output).unwrap();
             tokio::task::yield_now().await;
         }
         let ender = tokio::spawn(async move { ended.cancel() });
@@ -402,11 +412,11 @@ mod tests {
         ender.await.unwrap();
         serving.await.unwrap();
         assert_eq!(error, "");
-        assert_eq!(all, piece.repeat(3));
+        assert_eq!(all, output.repeat(3));
     }
 
     /// All that is left of a log, as whoever reads it from its beginning sees it.
-    fn whole(folder: &Path) -> String {
+    fn read_all(folder: &Path) -> String {
         let log = File::open(folder.join("log")).unwrap();
         let (mut all, mut offset) = (Vec::new(), 0);
         loop {
@@ -420,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_past_its_limits_shows_where_it_was_cut() {
+    fn oversized_log_is_trimmed_with_markers() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let limits = Limits {
@@ -434,23 +444,23 @@ mod tests {
 
         // Slack is no burst.
         write(b'a', 120_000);
-        let looked_at = enforce(folder, 0, limits).unwrap();
-        assert_eq!(whole(folder), "a".repeat(120_000));
+        let last_length = enforce(folder, 0, limits).unwrap();
+        assert_eq!(read_all(folder), "a".repeat(120_000));
         // A burst loses its middle, though the log is short.
         write(b'b', 900_000);
-        let looked_at = enforce(folder, looked_at, limits).unwrap();
-        let text = whole(folder);
-        assert_eq!((looked_at, markers(&text)), (1_020_000, 1));
+        let last_length = enforce(folder, last_length, limits).unwrap();
+        let text = read_all(folder);
+        assert_eq!((last_length, markers(&text)), (1_020_000, 1));
         assert!(text.contains("800000 bytes of this log were dropped here, it was written faster"));
         assert_eq!(letters(&text[..170_000], 'a'), 120_000);
         assert!(text.ends_with(&"b".repeat(50_000)) && !text.contains('\0'));
         // What a steady writer leaves is held to the cap, and the burst's hole is counted as what it is.
-        let mut looked_at = looked_at;
+        let mut last_length = last_length;
         for _ in 0..10 {
             write(b'c', 100_000);
-            looked_at = enforce(folder, looked_at, limits).unwrap();
+            last_length = enforce(folder, last_length, limits).unwrap();
         }
-        let text = whole(folder);
+        let text = read_all(folder);
         assert_eq!(
             markers(&text),
             2,
@@ -460,14 +470,14 @@ mod tests {
         assert!(text.starts_with(&"a".repeat(120_000)) && text.ends_with(&"c".repeat(200_000)));
         assert!(!text.contains('\0'));
         let on_disk = fs::metadata(folder.join("log")).unwrap().blocks() * 512;
-        assert!(on_disk < looked_at / 2, "{on_disk} of {looked_at}");
+        assert!(on_disk < last_length / 2, "{on_disk} of {last_length}");
         // The workload holds the file open, and may do with it what it likes.
         log.set_len(10).unwrap();
-        assert_eq!(enforce(folder, looked_at, limits).unwrap(), 10);
+        assert_eq!(enforce(folder, last_length, limits).unwrap(), 10);
     }
 
     #[test]
-    fn a_cut_that_the_last_agent_only_wrote_down_gives_back_its_disk() {
+    fn punches_holes_recorded_by_previous_agent() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let limits = Limits {
@@ -476,8 +486,8 @@ mod tests {
         };
         let blocks = || fs::metadata(folder.join("log")).unwrap().blocks();
         fs::write(folder.join("log"), vec![b'a'; 1_000_000]).unwrap();
-        enforce(folder, NEVER, limits).unwrap();
-        let (text, held) = (whole(folder), blocks());
+        enforce(folder, UNKNOWN_LENGTH, limits).unwrap();
+        let (text, held) = (read_all(folder), blocks());
         fs::write(folder.join("log"), vec![b'a'; 1_000_000]).unwrap();
         assert!(blocks() > 2 * held);
         let written = || {
@@ -487,12 +497,12 @@ mod tests {
                 .unwrap()
         };
         let last = written();
-        enforce(folder, NEVER, limits).unwrap();
-        assert_eq!((whole(folder), blocks(), written()), (text, held, last));
+        enforce(folder, UNKNOWN_LENGTH, limits).unwrap();
+        assert_eq!((read_all(folder), blocks(), written()), (text, held, last));
     }
 
     #[tokio::test]
-    async fn a_reader_who_comes_again_goes_on_where_they_were_also_behind_and_within_a_marker() {
+    async fn reader_resumes_at_any_offset_including_inside_marker() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path();
         let letters: Vec<u8> = (b'a'..=b'z').cycle().take(1_000_000).collect();
@@ -504,18 +514,27 @@ mod tests {
         enforce(path, 0, limits).unwrap();
         fs::write(path.join("log"), [letters.clone(), letters].concat()).unwrap();
         enforce(path, 1_000_000, limits).unwrap();
-        let whole = whole(path).into_bytes();
-        for seen in [0, 10, 50_000, 50_040, 50_200, 150_050, 150_200, whole.len()] {
+        let expected = read_all(path).into_bytes();
+        for seen in [
+            0,
+            10,
+            50_000,
+            50_040,
+            50_200,
+            150_050,
+            150_200,
+            expected.len(),
+        ] {
             let (out, mut messages) = mpsc::channel(4);
             let (folder, ended) = (path.to_owned(), CancellationToken::new());
             tokio::spawn(serve(1, folder, seen as u64, false, ended, out));
             let (rest, error) = collect(&mut messages).await;
-            assert!(error.is_empty() && rest == whole[seen..], "after {seen}");
+            assert!(error.is_empty() && rest == expected[seen..], "after {seen}");
         }
     }
 
     #[tokio::test]
-    async fn a_log_that_is_gone_says_so() {
+    async fn missing_log_returns_error() {
         let folder = tempfile::tempdir().unwrap();
         let (out, mut messages) = mpsc::channel(4);
         let gone = folder.path().join("gone");

@@ -3,7 +3,7 @@
 //! Each step is recorded here before it is taken, so that the next agent knows of it. Nothing is synced to the disk: the
 //! page cache survives the agent, and a crash of the machine, which shows in the boot id, ends every workload.
 
-use crate::attempt::exit::{STARTED, Witnessed, read_exit, witnessed};
+use crate::attempt::exit::{ContainerEnd, STARTED, read_container_end, read_exit};
 use crate::attempt::{Attempt, logs, secrets, socket, state};
 use agent_core::{Assignment, Exit, Key, Observation, StopCause};
 use agent_host::beneath;
@@ -26,24 +26,24 @@ pub const RETIRED: &str = "retired";
 const VERSION: u32 = 1;
 
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Record {
+struct AssignmentRecord {
     version: u32,
     boot_id: String,
     assignment: Assignment,
 }
 
 #[derive(serde::Deserialize)]
-struct Versioned {
+struct VersionHeader {
     version: u32,
 }
 
 /// The attempts that the previous agent left.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct RecoveredAttempts {
     /// Taken since the machine started: their runtime knows what became of them.
-    pub here: Vec<Arc<Attempt>>,
+    pub adoptable: Vec<Arc<Attempt>>,
     /// Taken before the machine last started, with how they ended; nothing if they had not started.
-    pub before: Vec<(Arc<Attempt>, Option<Observation>)>,
+    pub interrupted: Vec<(Arc<Attempt>, Option<Observation>)>,
     /// Ended and released by the coordinator; only their journals or logs are still to be stored.
     pub retired: Vec<Arc<Attempt>>,
 }
@@ -51,7 +51,7 @@ pub struct Found {
 /// Makes the folder and writes the assignment down. Safe to repeat.
 pub fn record(attempt: &Attempt, boot_id: &str) -> io::Result<()> {
     fs::create_dir_all(attempt.spool())?;
-    let record = Record {
+    let record = AssignmentRecord {
         version: VERSION,
         boot_id: boot_id.to_owned(),
         assignment: attempt.assignment.clone(),
@@ -62,7 +62,7 @@ pub fn record(attempt: &Attempt, boot_id: &str) -> io::Result<()> {
 /// Writes down why it is being stopped, before it is signalled; of one that is signalled again nothing new.
 pub fn record_stop(attempt: &Attempt, cause: &StopCause) -> io::Result<()> {
     let cause = serde_json::to_vec(cause)?;
-    if fs::read(attempt.folder.join(STOP)).is_ok_and(|known| known == cause) {
+    if fs::read(attempt.folder.join(STOP)).is_ok_and(|stored| stored == cause) {
         return Ok(());
     }
     replace(&attempt.folder, STOP, &cause)
@@ -70,7 +70,7 @@ pub fn record_stop(attempt: &Attempt, cause: &StopCause) -> io::Result<()> {
 
 /// Records the warning of its time limit before it is sent. False when it was recorded already.
 pub fn record_warning(attempt: &Attempt) -> io::Result<bool> {
-    let _place = agent_host::crash_points::around("persist", WARNED);
+    let _crash_point = agent_host::crash_points::around("persist", WARNED);
     match fs::File::create_new(attempt.folder.join(WARNED)) {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
@@ -79,29 +79,29 @@ pub fn record_warning(attempt: &Attempt) -> io::Result<bool> {
 }
 
 /// Writes a notice of the platform into its log, once: a restarted agent asks again with the same notice.
-pub fn note(attempt: &Attempt, notice: &str) -> io::Result<()> {
+pub fn record_notice(attempt: &Attempt, notice: &str) -> io::Result<()> {
     let last = fs::read(attempt.folder.join(NOTICE)).unwrap_or_default();
     if last == notice.as_bytes() {
         return Ok(());
     }
-    logs::note(&attempt.log(), notice)?;
+    logs::append_notice(&attempt.log(), notice)?;
     replace(&attempt.folder, NOTICE, notice.as_bytes())
 }
 
 /// Whether the attempt with this folder ends with the node's lease. One whose record cannot be read does:
 /// a run that was stopped for nothing starts again, and one that lives twice may spoil what it wrote.
 pub fn is_fenced(folder: &Path) -> bool {
-    recorded(folder).is_none_or(|assignment| assignment.fence)
+    read_assignment(folder).is_none_or(|assignment| assignment.fence)
 }
 
 /// How long the attempt with this folder may take to end when it is told to, if its record can be read.
 pub fn grace(folder: &Path) -> Option<Duration> {
-    Some(Duration::from_millis(recorded(folder)?.grace_ms))
+    Some(Duration::from_millis(read_assignment(folder)?.grace_ms))
 }
 
-fn recorded(folder: &Path) -> Option<Assignment> {
+fn read_assignment(folder: &Path) -> Option<Assignment> {
     let record = fs::read(folder.join(ASSIGNMENT)).ok()?;
-    let record: Record = serde_json::from_slice(&record).ok()?;
+    let record: AssignmentRecord = serde_json::from_slice(&record).ok()?;
     Some(record.assignment)
 }
 
@@ -124,8 +124,8 @@ pub fn terminated_at(attempt: &Attempt) -> Option<SystemTime> {
 }
 
 /// Reads every folder. One that cannot be read is an error, never skipped: it may hold a live workload.
-pub fn find(attempts: &Path, boot_id: &str) -> io::Result<Found> {
-    let mut found = Found::default();
+pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
+    let mut found = RecoveredAttempts::default();
     for entry in fs::read_dir(attempts)? {
         let entry = entry?;
         let folder = entry.path();
@@ -138,7 +138,7 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<Found> {
         };
         let Some((assignment, boot)) = read(&folder, key)? else {
             // Only a crash of the machine leaves that: without the epoch nobody takes it, and a person may want it.
-            if holds_records(&folder) {
+            if has_orphaned_data(&folder) {
                 tracing::warn!(folder = %folder.display(), "the record of an attempt is lost; its journal and log stay here");
                 continue;
             }
@@ -156,9 +156,9 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<Found> {
         let mut at = agent_host::clock::now();
         if is_gone {
             // No clock goes on through a restart: it was there for as long as it left traces.
-            let lived_us = lived_us(&attempt);
-            attempt.assignment.taken_us = lived_us.map(|_| 0);
-            at.boottime_us = lived_us.unwrap_or(0);
+            let duration_us = estimate_duration_us(&attempt);
+            attempt.assignment.taken_us = duration_us.map(|_| 0);
+            at.boottime_us = duration_us.unwrap_or(0);
         } else if boot != boot_id
             && read_exit(&attempt.folder).is_none_or(|exit| exit.boottime_us.is_none())
         {
@@ -169,7 +169,7 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<Found> {
         if attempt.folder.join(RETIRED).exists() {
             found.retired.push(attempt);
         } else if !is_gone {
-            found.here.push(attempt);
+            found.adoptable.push(attempt);
         } else if container || attempt.folder.join(STARTED).exists() {
             let gone = Observation::Ended {
                 exit: Exit::Lost {
@@ -177,9 +177,9 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<Found> {
                 },
                 at,
             };
-            found.before.push((attempt, Some(gone)));
+            found.interrupted.push((attempt, Some(gone)));
         } else {
-            found.before.push((attempt, None));
+            found.interrupted.push((attempt, None));
         }
     }
     Ok(found)
@@ -187,25 +187,25 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<Found> {
 
 /// Whether the launcher saw it end by itself. How a container did is known to its engine, also after a reboot.
 fn has_ended(attempt: &Path) -> bool {
-    read_exit(attempt).is_some() || witnessed(attempt) == Some(Witnessed::Ended)
+    read_exit(attempt).is_some() || read_container_end(attempt) == Some(ContainerEnd::Ended)
 }
 
 /// Whether the assignment in this folder is lost, but a log or a journal is there.
-fn holds_records(folder: &Path) -> bool {
-    let is_empty = |path: &Path| fs::read(path).is_ok_and(|bytes| is_lost(&bytes));
-    let has_log = fs::metadata(folder.join("log")).is_ok_and(|about| about.len() > 0);
+fn has_orphaned_data(folder: &Path) -> bool {
+    let is_empty = |path: &Path| fs::read(path).is_ok_and(|bytes| is_blank(&bytes));
+    let has_log = fs::metadata(folder.join("log")).is_ok_and(|metadata| metadata.len() > 0);
     let has_journal =
         fs::read_dir(folder.join("spool")).is_ok_and(|mut runs| runs.next().is_some());
     is_empty(&folder.join(ASSIGNMENT)) && (has_log || has_journal)
 }
 
 /// Whether nothing of a file has come to the disk: some file systems then show zeros in its length.
-fn is_lost(bytes: &[u8]) -> bool {
+fn is_blank(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }
 
 /// From when an attempt was written down until the last that was heard of it, by the times of its files.
-fn lived_us(attempt: &Attempt) -> Option<u64> {
+fn estimate_duration_us(attempt: &Attempt) -> Option<u64> {
     let modified = |path: &Path| fs::symlink_metadata(path).ok()?.modified().ok();
     let taken = modified(&attempt.folder.join(ASSIGNMENT))?;
     let traces = [
@@ -213,8 +213,8 @@ fn lived_us(attempt: &Attempt) -> Option<u64> {
         modified(&attempt.log()),
         devices_last_read(attempt),
     ];
-    let lived = traces.into_iter().flatten().max()?.duration_since(taken);
-    u64::try_from(lived.ok()?.as_micros()).ok()
+    let duration = traces.into_iter().flatten().max()?.duration_since(taken);
+    u64::try_from(duration.ok()?.as_micros()).ok()
 }
 
 /// When the last reading of its devices was written down.
@@ -232,7 +232,7 @@ fn devices_last_read(attempt: &Attempt) -> Option<SystemTime> {
 
 /// Removes all that is left of an attempt.
 pub fn remove(attempt: &Path) -> io::Result<()> {
-    let _place = agent_host::crash_points::around("remove", "an attempt");
+    let _crash_point = agent_host::crash_points::around("remove", "an attempt");
     socket::remove(attempt)?;
     secrets::remove(attempt)?;
     beneath::remove_folder(&state::folder(attempt))?;
@@ -248,29 +248,29 @@ fn read(folder: &Path, key: Key) -> io::Result<Option<(Assignment, String)>> {
     };
     // It is written whole and renamed, so only a crash of the machine leaves a name without its bytes, and
     // that has ended whatever ran.
-    if is_lost(&bytes) {
+    if is_blank(&bytes) {
         return Ok(None);
     }
-    let damaged = |why: String| {
-        let why = format!(
-            "{} is damaged ({why}): it says what {key} is, which may still run here, so the agent does not go on \
+    let damaged = |reason: String| {
+        let reason = format!(
+            "{} is damaged ({reason}): it says what {key} is, which may still run here, so the agent does not go on \
              without it. End the processes that work in {folder}, move that folder away, and start the agent: it \
              starts {key} anew. What {key} had recorded and not sent is in the folder that you moved",
             path.display(),
             folder = folder.display(),
         );
-        io::Error::new(io::ErrorKind::InvalidData, why)
+        io::Error::new(io::ErrorKind::InvalidData, reason)
     };
-    let versioned: Versioned =
+    let header: VersionHeader =
         serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-    if versioned.version != VERSION {
+    if header.version != VERSION {
         return Err(io::Error::other(format!(
             "{} has version {}, and this agent reads version {VERSION}: start the newer agent that wrote it",
             path.display(),
-            versioned.version
+            header.version
         )));
     }
-    let record: Record =
+    let record: AssignmentRecord =
         serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
     if record.assignment.key != key {
         return Err(damaged(format!("it is of {}", record.assignment.key)));
@@ -286,66 +286,66 @@ mod tests {
     const GOLDEN: &str = r#"{"version":1,"boot_id":"b","assignment":{"key":{"run":17,"attempt":1,"member":0},"epoch":3,"intent":"run","grace_ms":10000,"workload":{"name":"n","command":["true"]},"member_count":1,"fence":false}}"#;
 
     #[test]
-    fn the_first_version_of_the_record_stays_readable_and_a_newer_one_is_refused() {
+    fn reads_version_1_and_rejects_newer_version() {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("run-17-1-0");
         fs::create_dir(&folder).unwrap();
         fs::write(folder.join(ASSIGNMENT), GOLDEN).unwrap();
         let found = find(root.path(), "b").unwrap();
-        assert_eq!(found.here.len(), 1);
-        assert_eq!(found.here[0].assignment.epoch, 3);
+        assert_eq!(found.adoptable.len(), 1);
+        assert_eq!(found.adoptable[0].assignment.epoch, 3);
         let newer = GOLDEN.replace("\"version\":1,\"boot_id\"", "\"version\":2,\"boot\"");
         fs::write(folder.join(ASSIGNMENT), newer).unwrap();
-        let refused = find(root.path(), "b").unwrap_err().to_string();
-        assert!(refused.contains("newer agent"), "{refused}");
+        let error = find(root.path(), "b").unwrap_err().to_string();
+        assert!(error.contains("newer agent"), "{error}");
     }
 
     #[test]
-    fn a_damaged_record_of_what_may_still_run_is_told_of_with_what_to_do() {
+    fn corrupt_record_fails_with_recovery_instructions() {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("run-17-1-0");
         fs::create_dir(&folder).unwrap();
         let other = GOLDEN.replace("\"run\":17", "\"run\":18");
         for damaged in [&GOLDEN[..40], &GOLDEN[1..], other.as_str(), "\u{0}\u{0}x"] {
             fs::write(folder.join(ASSIGNMENT), damaged).unwrap();
-            let refused = find(root.path(), "b").unwrap_err().to_string();
+            let error = find(root.path(), "b").unwrap_err().to_string();
             let file = folder.join(ASSIGNMENT).display().to_string();
             assert!(
-                refused.starts_with(&file) && refused.contains("move that folder away"),
-                "{refused}"
+                error.starts_with(&file) && error.contains("move that folder away"),
+                "{error}"
             );
         }
     }
 
     #[test]
-    fn a_record_that_a_crash_of_the_machine_left_empty_does_not_stop_the_next_agent() {
+    fn record_blanked_by_machine_crash_does_not_block_startup() {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("run-17-1-0");
         for left in [0, 300] {
             fs::create_dir_all(folder.join("work")).unwrap();
             fs::write(folder.join(ASSIGNMENT), vec![0; left]).unwrap();
             let found = find(root.path(), "b").unwrap();
-            assert!(found.here.is_empty() && found.before.is_empty());
+            assert!(found.adoptable.is_empty() && found.interrupted.is_empty());
             assert!(!folder.exists());
         }
     }
 
     #[test]
-    fn after_a_reboot_what_had_started_is_lost_and_what_had_not_is_not() {
+    fn reboot_marks_only_started_attempts_as_lost() {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join("run-17-1-0");
         fs::create_dir(&folder).unwrap();
         fs::write(folder.join(ASSIGNMENT), GOLDEN).unwrap();
         let found = find(root.path(), "another boot").unwrap();
-        assert_eq!(found.before[0].1, None);
+        assert_eq!(found.interrupted[0].1, None);
         fs::write(folder.join(STARTED), "").unwrap();
         let assigned = fs::File::open(folder.join(ASSIGNMENT)).unwrap();
-        let log = fs::File::create(found.before[0].0.log()).unwrap();
+        let log = fs::File::create(found.interrupted[0].0.log()).unwrap();
         let written = log.metadata().unwrap().modified().unwrap();
-        let lived = Duration::from_secs(7200);
-        assigned.set_modified(written - lived).unwrap();
+        let duration = Duration::from_secs(7200);
+        assigned.set_modified(written - duration).unwrap();
         let found = find(root.path(), "another boot").unwrap();
-        let (attempt, Some(Observation::Ended { exit, at })) = &found.before[0] else {
+        let (attempt, Some(Observation::Ended { exit, at })) = &found.interrupted[0] else {
             panic!("{found:?}");
         };
         assert!(matches!(exit, Exit::Lost { .. }));

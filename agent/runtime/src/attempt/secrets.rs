@@ -17,10 +17,10 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-const IN_MEMORY: &str = "/dev/shm";
-const NAME: &str = "platform-secrets-";
+const TMPFS_ROOT: &str = "/dev/shm";
+const FOLDER_PREFIX: &str = "platform-secrets-";
 /// `TMPFS_MAGIC` of statfs(2).
-const TMPFS: i64 = 0x0102_1994;
+const TMPFS_MAGIC: i64 = 0x0102_1994;
 
 /// Who knows the values: the coordinator, or a test.
 pub trait SecretSource: Send + Sync + std::fmt::Debug + 'static {
@@ -39,31 +39,31 @@ pub fn folder(attempt: &Attempt) -> Option<PathBuf> {
 }
 
 fn path(attempt: &Path) -> PathBuf {
-    of_all(attempt).join(digest(attempt))
+    parent_folder(attempt).join(digest(attempt))
 }
 
 /// Where the secrets of all attempts beside this one are.
-pub fn of_all(attempt: &Path) -> PathBuf {
-    in_memory(NAME, attempt.parent().unwrap_or(attempt))
+pub fn parent_folder(attempt: &Path) -> PathBuf {
+    tmpfs_path(FOLDER_PREFIX, attempt.parent().unwrap_or(attempt))
 }
 
 /// Where an agent of before 0.2 has put those of an attempt, which may live on.
-fn path_before(attempt: &Path) -> PathBuf {
-    in_memory(NAME, attempt)
+fn legacy_path(attempt: &Path) -> PathBuf {
+    tmpfs_path(FOLDER_PREFIX, attempt)
 }
 
 /// A folder in memory that belongs to one on the disk.
-pub(crate) fn in_memory(name: &str, of: &Path) -> PathBuf {
-    Path::new(IN_MEMORY).join(format!("{name}{}", digest(of)))
+pub(crate) fn tmpfs_path(name: &str, folder: &Path) -> PathBuf {
+    Path::new(TMPFS_ROOT).join(format!("{name}{}", digest(folder)))
 }
 
-fn digest(of: &Path) -> String {
-    let digest = Sha256::digest(of.as_os_str().as_encoded_bytes());
+fn digest(folder: &Path) -> String {
+    let digest = Sha256::digest(folder.as_os_str().as_encoded_bytes());
     hex::encode(&digest[..8])
 }
 
 /// Asks for the values and writes them into memory. Safe to repeat.
-pub(crate) async fn lay_out(
+pub(crate) async fn materialize(
     attempt: &Attempt,
     source: &dyn SecretSource,
 ) -> Result<(), LaunchFailure> {
@@ -81,17 +81,17 @@ pub(crate) async fn lay_out(
 }
 
 fn write(folder: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {
-    if statfs(IN_MEMORY)?.f_type != TMPFS {
+    if statfs(TMPFS_ROOT)?.f_type != TMPFS_MAGIC {
         return Err(io::Error::other(format!(
-            "{IN_MEMORY} is not in memory: mount a tmpfs there"
+            "{TMPFS_ROOT} is not in memory: mount a tmpfs there"
         )));
     }
     remove_folder(folder)?;
-    let _place = agent_host::crash_points::around("persist", "secrets");
-    match make(folder) {
+    let _crash_point = agent_host::crash_points::around("persist", "secrets");
+    match create_folder(folder) {
         // The end of another run has just removed the folder of all, which was empty.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => make(folder)?,
-        made => made?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => create_folder(folder)?,
+        result => result?,
     }
     for (name, value) in values {
         // The coordinator lets no other name in; a file elsewhere would be worse than a run that fails.
@@ -108,13 +108,13 @@ fn write(folder: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {
     Ok(())
 }
 
-fn make(folder: &Path) -> io::Result<()> {
+fn create_folder(folder: &Path) -> io::Result<()> {
     let mut private = DirBuilder::new();
     private.mode(0o700);
-    if let Some(all) = folder.parent() {
-        match private.create(all) {
+    if let Some(parent) = folder.parent() {
+        match private.create(parent) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => check_own(all)?,
+            _ => check_owner(parent)?,
         }
     }
     private.create(folder)
@@ -122,16 +122,16 @@ fn make(folder: &Path) -> io::Result<()> {
 
 /// The values of an attempt's secrets, held in memory until its outputs are checked for them.
 #[derive(Clone, Default)]
-pub struct Values(pub Vec<Vec<u8>>);
+pub struct SecretValues(pub Vec<Vec<u8>>);
 
-impl std::fmt::Debug for Values {
+impl std::fmt::Debug for SecretValues {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "{} secrets", self.0.len())
     }
 }
 
 /// `None` if one of them is gone, as after a reboot.
-pub fn values(attempt: &Attempt) -> Option<Values> {
+pub fn values(attempt: &Attempt) -> Option<SecretValues> {
     /// The workload may have replaced the file.
     const MAX_BYTES: u64 = 1 << 20;
     let read = |name: &String| {
@@ -145,19 +145,19 @@ pub fn values(attempt: &Attempt) -> Option<Values> {
         Some(value.trim_ascii().to_vec())
     };
     let names = attempt.assignment.workload.secrets.iter();
-    names.map(read).collect::<Option<_>>().map(Values)
+    names.map(read).collect::<Option<_>>().map(SecretValues)
 }
 
 /// Forgets the secrets of the attempt with this folder, if there are any.
 pub fn remove(attempt: &Path) -> io::Result<()> {
     remove_folder(&path(attempt))?;
     // Of the last one the folder of all goes as well.
-    let _ = fs::remove_dir(of_all(attempt));
-    remove_folder(&path_before(attempt))
+    let _ = fs::remove_dir(parent_folder(attempt));
+    remove_folder(&legacy_path(attempt))
 }
 
 fn remove_folder(folder: &Path) -> io::Result<()> {
-    match check_own(folder) {
+    match check_owner(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
         Ok(()) => fs::remove_dir_all(folder),
@@ -165,9 +165,9 @@ fn remove_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Everybody may make things in there, and the names can be guessed.
-fn check_own(folder: &Path) -> io::Result<()> {
-    let about = fs::symlink_metadata(folder)?;
-    if !about.is_dir() || about.uid() != rustix::process::geteuid().as_raw() {
+fn check_owner(folder: &Path) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(folder)?;
+    if !metadata.is_dir() || metadata.uid() != rustix::process::geteuid().as_raw() {
         return Err(io::Error::other("somebody else has put something there"));
     }
     Ok(())
@@ -179,7 +179,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
-    fn values_are_files_in_memory_that_their_owner_alone_may_read_until_they_are_forgotten() {
+    fn secret_files_are_owner_only_and_removable() {
         let attempts = tempfile::tempdir().unwrap();
         let attempt = attempts.path().join("run-1-1-0");
         let folder = path(&attempt);
@@ -192,22 +192,22 @@ mod tests {
         write(&folder, &HashMap::new()).unwrap();
         assert!(!file.exists(), "what was there before is gone");
         remove(&attempt).unwrap();
-        assert!(!of_all(&attempt).exists());
-        fs::create_dir(path_before(&attempt)).unwrap();
+        assert!(!parent_folder(&attempt).exists());
+        fs::create_dir(legacy_path(&attempt)).unwrap();
         remove(&attempt).unwrap();
-        assert!(!path_before(&attempt).exists());
+        assert!(!legacy_path(&attempt).exists());
     }
 
     #[test]
-    fn nothing_is_written_where_somebody_has_laid_a_link_or_outside_the_folder() {
+    fn write_rejects_symlinks_and_path_traversal() {
         let attempts = tempfile::tempdir().unwrap();
         let attempt = attempts.path().join("run-1-1-0");
-        let (all, folder) = (of_all(&attempt), path(&attempt));
+        let (parent, folder) = (parent_folder(&attempt), path(&attempt));
         let value = |name: &str| HashMap::from([(name.to_owned(), b"s3cret".to_vec())]);
-        std::os::unix::fs::symlink(attempts.path(), &all).unwrap();
+        std::os::unix::fs::symlink(attempts.path(), &parent).unwrap();
         assert!(write(&folder, &value("KEY")).is_err());
-        fs::remove_file(&all).unwrap();
-        fs::create_dir(&all).unwrap();
+        fs::remove_file(&parent).unwrap();
+        fs::create_dir(&parent).unwrap();
         std::os::unix::fs::symlink(attempts.path(), &folder).unwrap();
         assert!(write(&folder, &value("KEY")).is_err());
         assert_eq!(fs::read_dir(&attempts).unwrap().count(), 0);

@@ -50,16 +50,16 @@ impl Blob {
     }
 }
 
-type Gate = Arc<tokio::sync::Mutex<()>>;
+type FetchLock = Arc<tokio::sync::Mutex<()>>;
 
 #[derive(Debug, Default)]
-struct Inside {
+struct CacheState {
     /// One gate for each hash being fetched.
-    fetching: HashMap<String, Gate>,
+    fetching: HashMap<String, FetchLock>,
     /// Blobs somebody holds.
-    held: HashMap<String, Weak<Blob>>,
+    pinned: HashMap<String, Weak<Blob>>,
     /// Blobs that this agent has fetched or read, with their sizes.
-    checked: HashMap<String, u64>,
+    verified: HashMap<String, u64>,
 }
 
 /// The cache: a folder of files named by their hash.
@@ -68,7 +68,7 @@ pub struct BlobCache {
     folder: PathBuf,
     limit_bytes: u64,
     source: Arc<dyn BlobSource>,
-    inside: Mutex<Inside>,
+    state: Mutex<CacheState>,
 }
 
 impl BlobCache {
@@ -88,7 +88,7 @@ impl BlobCache {
             folder,
             limit_bytes,
             source,
-            inside: Mutex::new(Inside::default()),
+            state: Mutex::new(CacheState::default()),
         })
     }
 
@@ -102,28 +102,28 @@ impl BlobCache {
         if let Some(blob) = self.cached(sha256) {
             return Ok(blob);
         }
-        let gate = {
-            let mut inside = self.lock();
-            Arc::clone(inside.fetching.entry(sha256.to_owned()).or_default())
+        let fetch_lock = {
+            let mut state = self.lock();
+            Arc::clone(state.fetching.entry(sha256.to_owned()).or_default())
         };
-        let _turn = gate.lock().await;
+        let _guard = fetch_lock.lock().await;
         if let Some(blob) = self.cached(sha256) {
             return Ok(blob);
         }
-        let outcome = match self.is_whole(sha256).await {
+        let outcome = match self.is_intact(sha256).await {
             true => Ok(()),
             false => self.download(sha256).await,
         };
         {
-            let mut inside = self.lock();
+            let mut state = self.lock();
             if outcome.is_ok()
-                && let Ok(about) = fs::metadata(self.folder.join(sha256))
+                && let Ok(metadata) = fs::metadata(self.folder.join(sha256))
             {
-                inside.checked.insert(sha256.to_owned(), about.len());
+                state.verified.insert(sha256.to_owned(), metadata.len());
             }
             // Who still waits keeps the gate: a newcomer with another would write the same file.
-            if Arc::strong_count(&gate) <= 2 {
-                inside.fetching.remove(sha256);
+            if Arc::strong_count(&fetch_lock) <= 2 {
+                state.fetching.remove(sha256);
             }
         }
         outcome?;
@@ -134,43 +134,45 @@ impl BlobCache {
         Ok(blob)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inside> {
-        self.inside
+    fn lock(&self) -> std::sync::MutexGuard<'_, CacheState> {
+        self.state
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     fn cached(&self, sha256: &str) -> Option<Arc<Blob>> {
-        let mut inside = self.lock();
-        if let Some(blob) = inside.held.get(sha256).and_then(Weak::upgrade) {
+        let mut state = self.lock();
+        if let Some(blob) = state.pinned.get(sha256).and_then(Weak::upgrade) {
             return Some(blob);
         }
         let path = self.folder.join(sha256);
         // Its modification time says when it was last asked for: eviction takes the oldest.
         let file = fs::File::open(&path).ok()?;
-        if inside.checked.get(sha256) != Some(&file.metadata().ok()?.len()) {
+        if state.verified.get(sha256) != Some(&file.metadata().ok()?.len()) {
             return None;
         }
         let _ = file.set_modified(SystemTime::now());
         let blob = Arc::new(Blob { path });
-        inside.held.insert(sha256.to_owned(), Arc::downgrade(&blob));
+        state
+            .pinned
+            .insert(sha256.to_owned(), Arc::downgrade(&blob));
         Some(blob)
     }
 
     /// Whether the blob is there with the bytes that its name says.
-    async fn is_whole(&self, sha256: &str) -> bool {
+    async fn is_intact(&self, sha256: &str) -> bool {
         let path = self.folder.join(sha256);
         let read = match fs::File::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return false,
             Err(error) => Err(error),
             Ok(file) => has_hash(file, sha256).await,
         };
-        let why = match read {
+        let reason = match read {
             Ok(true) => return true,
             Ok(false) => "its bytes are not those that were fetched".to_owned(),
             Err(error) => error.to_string(),
         };
-        tracing::error!(path = %path.display(), why, "the disk has damaged a blob of the cache: it is fetched anew");
+        tracing::error!(path = %path.display(), reason, "the disk has damaged a blob of the cache: it is fetched anew");
         false
     }
 
@@ -186,17 +188,17 @@ impl BlobCache {
             };
             self.source.read(sha256, &mut sink).await
         };
-        let failed = match outcome {
+        let failure = match outcome {
             Ok(Ok(())) => {
-                let found = hex::encode(hasher.finalize());
-                if found == sha256 {
-                    let _place = agent_host::crash_points::around("persist", "a blob");
+                let actual = hex::encode(hasher.finalize());
+                if actual == sha256 {
+                    let _crash_point = agent_host::crash_points::around("persist", "a blob");
                     // Its name is taken as proof of its bytes from here on, also after a power loss.
                     file.sync_all().map_err(storage)?;
                     return fs::rename(&temporary, self.folder.join(sha256)).map_err(storage);
                 }
                 LaunchFailure::node(format!(
-                    "the store answered with {found} when asked for {sha256}"
+                    "the store answered with {actual} when asked for {sha256}"
                 ))
             }
             Ok(Err(error)) => storage(error),
@@ -206,22 +208,22 @@ impl BlobCache {
             Err(error) => LaunchFailure::node(format!("{sha256} cannot be fetched: {error}")),
         };
         let _ = fs::remove_file(&temporary);
-        Err(failed)
+        Err(failure)
     }
 
     /// Removes the least recently used blobs that nobody holds, until the cache fits.
     fn evict(&self) {
-        let mut inside = self.lock();
-        inside.held.retain(|_, held| held.strong_count() > 0);
+        let mut state = self.lock();
+        state.pinned.retain(|_, pinned| pinned.strong_count() > 0);
         let Ok(entries) = fs::read_dir(&self.folder) else {
             return;
         };
         let mut files: Vec<(SystemTime, u64, String)> = entries
             .flatten()
             .filter_map(|entry| {
-                let about = entry.metadata().ok()?;
+                let metadata = entry.metadata().ok()?;
                 let name = entry.file_name().into_string().ok()?;
-                is_sha256(&name).then_some((about.modified().ok()?, about.len(), name))
+                is_sha256(&name).then_some((metadata.modified().ok()?, metadata.len(), name))
             })
             .collect();
         let mut total: u64 = files.iter().map(|(_, size, _)| size).sum();
@@ -230,9 +232,9 @@ impl BlobCache {
             if total <= self.limit_bytes {
                 break;
             }
-            if !inside.held.contains_key(&name) && fs::remove_file(self.folder.join(&name)).is_ok()
+            if !state.pinned.contains_key(&name) && fs::remove_file(self.folder.join(&name)).is_ok()
             {
-                inside.checked.remove(&name);
+                state.verified.remove(&name);
                 total -= size;
             }
         }
@@ -247,7 +249,7 @@ pub async fn has_hash(mut file: fs::File, sha256: &str) -> io::Result<bool> {
 }
 
 /// What tells what belongs to an agent with this folder from what belongs to another on the same machine.
-pub fn name_of(agent: &Path) -> String {
+pub fn agent_id(agent: &Path) -> String {
     let folder = agent.canonicalize().unwrap_or_else(|_| agent.to_owned());
     hex::encode(&Sha256::digest(folder.as_os_str().as_encoded_bytes())[..4])
 }
@@ -258,9 +260,9 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[derive(Debug, Default)]
-    struct Store(AtomicUsize);
+    struct CountingSource(AtomicUsize);
 
-    impl BlobSource for Store {
+    impl BlobSource for CountingSource {
         fn read<'a>(
             &'a self,
             _sha256: &'a str,
@@ -272,27 +274,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_blob_that_the_disk_has_damaged_is_fetched_anew_and_given_to_no_run() {
+    async fn corrupt_blob_is_fetched_again() {
         let folder = tempfile::tempdir().unwrap();
         let name = hex::encode(Sha256::digest(b"weights"));
-        let store = Arc::new(Store::default());
+        let store = Arc::new(CountingSource::default());
         let open = || BlobCache::open(folder.path().to_owned(), 1 << 20, store.clone()).unwrap();
         let read = async |cache: &BlobCache| {
             let blob = cache.fetch(&name).await.unwrap();
             fs::read(blob.path()).unwrap()
         };
-        let fetched = || store.0.load(Ordering::SeqCst);
+        let fetch_count = || store.0.load(Ordering::SeqCst);
         assert_eq!(read(&open()).await, b"weights");
         assert_eq!(read(&open()).await, b"weights");
-        assert_eq!(fetched(), 1, "the next agent has it");
-        for (damage, agents) in [("weightS", 1), ("", 1), ("weig", 0), ("", 0)] {
+        assert_eq!(fetch_count(), 1, "the next agent has it");
+        for (damage, restarts) in [("weightS", 1), ("", 1), ("weig", 0), ("", 0)] {
             let cache = open();
             assert_eq!(read(&cache).await, b"weights");
-            let before = fetched();
+            let before = fetch_count();
             fs::write(folder.path().join(&name), damage).unwrap();
-            let next = if agents == 0 { cache } else { open() };
+            let next = if restarts == 0 { cache } else { open() };
             assert_eq!(read(&next).await, b"weights", "{damage:?}");
-            assert_eq!(fetched(), before + 1, "{damage:?}");
+            assert_eq!(fetch_count(), before + 1, "{damage:?}");
         }
     }
 }

@@ -19,31 +19,31 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Most files of a list. A model has a handful, one in shards some hundreds.
-const LIMIT_FILES: usize = 100_000;
+const MAX_FILES: usize = 100_000;
 /// Longest list that is read: 100,000 files with long names.
-const LIMIT_LIST_BYTES: u64 = 32 << 20;
+const MAX_LIST_BYTES: u64 = 32 << 20;
 /// Longest path, as the registry of models has it.
-const LIMIT_PATH_BYTES: usize = 1024;
+const MAX_PATH_BYTES: usize = 1024;
 /// Longest part of a path on the file systems of Linux.
-const LIMIT_NAME_BYTES: usize = 255;
+const MAX_NAME_BYTES: usize = 255;
 /// Small files wait for the store and the disk rather than for bytes; four at once hide most of that.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_FETCHES: usize = 4;
 /// A copy whose run was given up ends after so much.
-const PIECE_BYTES: u64 = 64 << 20;
+const COPY_CHUNK_BYTES: u64 = 64 << 20;
 
 #[derive(serde::Deserialize)]
-struct List {
+struct FileList {
     files: Vec<Artifact>,
 }
 
 /// Why a list was refused.
 #[derive(Debug, thiserror::Error)]
-pub enum ListError {
+pub enum FileListError {
     /// No list at all.
     #[error(
         "the list of files cannot be read: {0}; expected is {{\"files\":[{{\"path\":...,\"sha256\":...,\"size_bytes\":...}}]}}"
     )]
-    Broken(serde_json::Error),
+    Malformed(serde_json::Error),
     /// Longer than any list is.
     #[error("the list of files has {size_bytes} bytes, allowed are {limit_bytes}")]
     TooLong {
@@ -62,12 +62,12 @@ pub enum ListError {
     },
     /// A path that is absolute, climbs out, or that no file system takes.
     #[error(
-        "the list names {0:?}; each file needs a plain relative path of at most {LIMIT_PATH_BYTES} bytes, without \"..\""
+        "the list names {0:?}; each file needs a plain relative path of at most {MAX_PATH_BYTES} bytes, without \"..\""
     )]
     Path(String),
     /// Bytes that nobody can have.
     #[error("the list names {sha256:?} for {path:?}, which is no lower-case SHA-256")]
-    Address {
+    InvalidHash {
         /// The file.
         path: String,
         /// Its address.
@@ -75,10 +75,10 @@ pub enum ListError {
     },
     /// One path for two files.
     #[error("the list names {0:?} twice")]
-    Twice(String),
+    Duplicate(String),
     /// A file where a folder is needed.
     #[error("the list names {path:?}, beneath {file:?}, which is a file itself")]
-    Beneath {
+    ParentIsFile {
         /// The inner one.
         path: String,
         /// The outer one.
@@ -91,22 +91,22 @@ pub enum ListError {
 /// # Errors
 ///
 /// What no honest list has.
-pub fn parse(list: &[u8]) -> Result<Vec<Artifact>, ListError> {
-    let List { mut files } = serde_json::from_slice(list).map_err(ListError::Broken)?;
-    if files.len() > LIMIT_FILES {
-        return Err(ListError::TooMany {
+pub fn parse(list: &[u8]) -> Result<Vec<Artifact>, FileListError> {
+    let FileList { mut files } = serde_json::from_slice(list).map_err(FileListError::Malformed)?;
+    if files.len() > MAX_FILES {
+        return Err(FileListError::TooMany {
             count: files.len(),
-            limit: LIMIT_FILES,
+            limit: MAX_FILES,
         });
     }
     for file in &files {
-        if !is_plain(&file.path) {
-            return Err(ListError::Path(shown(&file.path)));
+        if !is_normalized(&file.path) {
+            return Err(FileListError::Path(truncate(&file.path)));
         }
         if !is_sha256(&file.sha256) {
-            return Err(ListError::Address {
+            return Err(FileListError::InvalidHash {
                 path: file.path.clone(),
-                sha256: shown(&file.sha256),
+                sha256: truncate(&file.sha256),
             });
         }
     }
@@ -115,10 +115,10 @@ pub fn parse(list: &[u8]) -> Result<Vec<Artifact>, ListError> {
     for pair in files.windows(2) {
         let [file, next] = pair else { continue };
         if file.path == next.path {
-            return Err(ListError::Twice(next.path.clone()));
+            return Err(FileListError::Duplicate(next.path.clone()));
         }
         if Path::new(&next.path).starts_with(&file.path) {
-            return Err(ListError::Beneath {
+            return Err(FileListError::ParentIsFile {
                 path: next.path.clone(),
                 file: file.path.clone(),
             });
@@ -128,15 +128,15 @@ pub fn parse(list: &[u8]) -> Result<Vec<Artifact>, ListError> {
 }
 
 /// A path with one spelling, that a file system takes.
-fn is_plain(path: &str) -> bool {
-    path.len() <= LIMIT_PATH_BYTES
+fn is_normalized(path: &str) -> bool {
+    path.len() <= MAX_PATH_BYTES
         && !path.contains('\0')
         && path
             .split('/')
-            .all(|part| !matches!(part, "" | "." | "..") && part.len() <= LIMIT_NAME_BYTES)
+            .all(|part| !matches!(part, "" | "." | "..") && part.len() <= MAX_NAME_BYTES)
 }
 
-fn shown(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
@@ -148,24 +148,24 @@ pub(crate) async fn read(list: Arc<Blob>) -> Result<Vec<Artifact>, LaunchFailure
         };
         let mut file = fs::File::open(list.path()).map_err(storage)?;
         let size_bytes = file.metadata().map_err(storage)?.len();
-        let listed = if size_bytes > LIMIT_LIST_BYTES {
-            Err(ListError::TooLong {
+        let entries = if size_bytes > MAX_LIST_BYTES {
+            Err(FileListError::TooLong {
                 size_bytes,
-                limit_bytes: LIMIT_LIST_BYTES,
+                limit_bytes: MAX_LIST_BYTES,
             })
         } else {
             let mut bytes = Vec::new();
             file.read_to_end(&mut bytes).map_err(storage)?;
             parse(&bytes)
         };
-        listed.map_err(|refused| LaunchFailure::user(refused.to_string()))
+        entries.map_err(|invalid| LaunchFailure::user(invalid.to_string()))
     };
-    on_a_thread(reading).await
+    run_blocking(reading).await
 }
 
 /// Fetches each file and lays it out beneath `root`, where nothing may be in its place. Dropping the future
 /// gives up.
-pub(crate) async fn lay_out(
+pub(crate) async fn materialize(
     files: Vec<Artifact>,
     root: &Path,
     blobs: &BlobCache,
@@ -173,25 +173,25 @@ pub(crate) async fn lay_out(
     let folder = Dir::open_ambient_dir(root, ambient_authority())
         .map_err(|error| storage_failure(root, &error))?;
     let folder = Arc::new(folder);
-    let given_up = CancellationToken::new();
-    let _gives_up = given_up.clone().drop_guard();
+    let cancel = CancellationToken::new();
+    let _cancel_on_drop = cancel.clone().drop_guard();
     stream::iter(files)
         .map(Ok)
-        .try_for_each_concurrent(AT_ONCE, |file| {
-            let (folder, given_up) = (Arc::clone(&folder), given_up.clone());
+        .try_for_each_concurrent(MAX_CONCURRENT_FETCHES, |file| {
+            let (folder, cancel) = (Arc::clone(&folder), cancel.clone());
             async move {
-                let about = format!("file {:?}", file.path);
-                let placed = async {
+                let context = format!("file {:?}", file.path);
+                let copy = async {
                     let blob = blobs.fetch(&file.sha256).await?;
-                    on_a_thread(move || place(&blob, &folder, &file, &given_up)).await
+                    run_blocking(move || copy_blob(&blob, &folder, &file, &cancel)).await
                 };
-                placed.await.map_err(|failure| failure.about(&about))
+                copy.await.map_err(|failure| failure.with_prefix(&context))
             }
         })
         .await
 }
 
-async fn on_a_thread<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, LaunchFailure> + Send + 'static,
 ) -> Result<T, LaunchFailure> {
     tokio::task::spawn_blocking(work)
@@ -199,11 +199,11 @@ async fn on_a_thread<T: Send + 'static>(
         .map_err(|error| LaunchFailure::node(format!("laying out files stopped: {error}")))?
 }
 
-fn place(
+fn copy_blob(
     blob: &Blob,
     folder: &Dir,
     file: &Artifact,
-    given_up: &CancellationToken,
+    cancel: &CancellationToken,
 ) -> Result<(), LaunchFailure> {
     let storage = |error: io::Error| storage_failure(Path::new(&file.path), &error);
     let mut source = fs::File::open(blob.path()).map_err(storage)?;
@@ -221,15 +221,15 @@ fn place(
     let mut target = parent
         .map_or(Ok(()), |parent| folder.create_dir_all(parent))
         .and_then(|()| folder.open_with(path, OpenOptions::new().write(true).create_new(true)))
-        .map_err(|error| match is_in_the_way(&error) {
+        .map_err(|error| match is_path_conflict(&error) {
             true => LaunchFailure::user(format!(
                 "the package has something else in its place ({error})"
             )),
             false => storage(error),
         })?
         .into_std();
-    while !given_up.is_cancelled() {
-        if io::copy(&mut (&mut source).take(PIECE_BYTES), &mut target).map_err(storage)? == 0 {
+    while !cancel.is_cancelled() {
+        if io::copy(&mut (&mut source).take(COPY_CHUNK_BYTES), &mut target).map_err(storage)? == 0 {
             return Ok(());
         }
     }
@@ -238,7 +238,7 @@ fn place(
 
 /// Whether a place cannot be had for what stands there, such as a link that leaves the folder; the rest is
 /// the disk's own trouble.
-fn is_in_the_way(error: &io::Error) -> bool {
+fn is_path_conflict(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::AlreadyExists

@@ -15,12 +15,12 @@ use std::path::{Component, Path, PathBuf};
 use tar::EntryType;
 
 /// Most bytes a package may unpack to. The packer refuses far smaller folders; this only bounds harm.
-pub const LIMIT_BYTES: u64 = 20 << 30;
+pub const MAX_UNPACKED_BYTES: u64 = 20 << 30;
 /// Most bytes of a name, a link or whatever else stands before an entry's content: they are read into memory, and
 /// may be as long as the archive says.
-const LIMIT_HEADER_BYTES: u64 = 1 << 20;
+const MAX_HEADER_BYTES: u64 = 1 << 20;
 /// Most entries a package may hold.
-pub const LIMIT_ENTRIES: u64 = 500_000;
+pub const MAX_ENTRIES: u64 = 500_000;
 
 /// Why a package was refused.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub enum PackageError {
     Escapes(PathBuf),
     /// A link whose target is elsewhere.
     #[error("package entry {path:?} links to {target:?}, which leaves the folder")]
-    LinkLeaves {
+    LinkEscapes {
         /// The link.
         path: PathBuf,
         /// Where it points.
@@ -43,7 +43,7 @@ pub enum PackageError {
     #[error(
         "package entry {path:?} is of kind {kind:?}; only files, folders and links are unpacked"
     )]
-    Kind {
+    UnsupportedType {
         /// The entry.
         path: PathBuf,
         /// What it is.
@@ -63,7 +63,7 @@ pub enum PackageError {
     },
     /// The archive itself is broken.
     #[error("the package cannot be read as tar.zst: {0}")]
-    Broken(io::Error),
+    Corrupt(io::Error),
     /// The disk said no.
     #[error("{path}: {error}")]
     Storage {
@@ -77,16 +77,16 @@ pub enum PackageError {
 /// Unpacks into `root`, replacing whatever an interrupted try left there.
 pub fn unpack(archive: &Path, root: &Path) -> Result<(), LaunchFailure> {
     clear(root)?;
-    let _place = agent_host::crash_points::around("persist", "a package");
+    let _crash_point = agent_host::crash_points::around("persist", "a package");
     let outcome = fs::File::open(archive)
         .map_err(|error| PackageError::Storage {
             path: archive.to_owned(),
             error,
         })
-        .and_then(|file| unpack_from(file, root, LIMIT_BYTES, LIMIT_ENTRIES));
+        .and_then(|file| unpack_from(file, root, MAX_UNPACKED_BYTES, MAX_ENTRIES));
     outcome.map_err(|error| match error {
         PackageError::Storage { path, error } => storage_failure(&path, &error),
-        refused => LaunchFailure::user(refused.to_string()),
+        invalid => LaunchFailure::user(invalid.to_string()),
     })
 }
 
@@ -109,27 +109,27 @@ pub fn unpack_from(
         move |error| PackageError::Storage { path, error }
     };
     let dir = Dir::open_ambient_dir(root, ambient_authority()).map_err(storage(Path::new("")))?;
-    let decoder = zstd::stream::read::Decoder::new(archive).map_err(PackageError::Broken)?;
-    let left = Cell::new(LIMIT_HEADER_BYTES);
-    let mut tar = tar::Archive::new(Bounded {
+    let decoder = zstd::stream::read::Decoder::new(archive).map_err(PackageError::Corrupt)?;
+    let remaining = Cell::new(MAX_HEADER_BYTES);
+    let mut tar = tar::Archive::new(LimitedReader {
         from: decoder,
-        left: &left,
+        remaining: &remaining,
     });
     let mut bytes = 0_u64;
     let mut count = 0_u64;
-    let mut entries = tar.entries().map_err(PackageError::Broken)?;
+    let mut entries = tar.entries().map_err(PackageError::Corrupt)?;
     while let Some(entry) = {
-        left.set(LIMIT_HEADER_BYTES);
+        remaining.set(MAX_HEADER_BYTES);
         entries.next()
     } {
-        let mut entry = entry.map_err(PackageError::Broken)?;
+        let mut entry = entry.map_err(PackageError::Corrupt)?;
         count += 1;
         if count > limit_entries {
             return Err(PackageError::TooManyEntries {
                 limit: limit_entries,
             });
         }
-        let path = entry.path().map_err(PackageError::Broken)?.into_owned();
+        let path = entry.path().map_err(PackageError::Corrupt)?.into_owned();
         let path = relative(&path)?;
         if path.as_os_str().is_empty() {
             continue;
@@ -141,8 +141,8 @@ pub fn unpack_from(
                 if bytes > limit_bytes {
                     return Err(PackageError::TooManyBytes { limit: limit_bytes });
                 }
-                left.set(entry.size());
-                parent(&dir, &path).map_err(storage(&path))?;
+                remaining.set(entry.size());
+                create_parent(&dir, &path).map_err(storage(&path))?;
                 let executable = entry.header().mode().unwrap_or(0o644) & 0o100 != 0;
                 let mut options = OpenOptions::new();
                 options
@@ -151,52 +151,52 @@ pub fn unpack_from(
                     .mode(if executable { 0o755 } else { 0o644 });
                 let mut file = dir.open_with(&path, &options).map_err(storage(&path))?;
                 copy(&mut entry, &mut file).map_err(|error| match error {
-                    Copy::Read(error) => PackageError::Broken(error),
-                    Copy::Write(error) => storage(&path)(error),
+                    CopyError::Read(error) => PackageError::Corrupt(error),
+                    CopyError::Write(error) => storage(&path)(error),
                 })?;
             }
             EntryType::Symlink => {
                 let target = entry
                     .link_name()
-                    .map_err(PackageError::Broken)?
+                    .map_err(PackageError::Corrupt)?
                     .unwrap_or_default()
                     .into_owned();
-                if !stays(&path, &target) {
-                    return Err(PackageError::LinkLeaves { path, target });
+                if !link_stays_in_root(&path, &target) {
+                    return Err(PackageError::LinkEscapes { path, target });
                 }
-                parent(&dir, &path).map_err(storage(&path))?;
+                create_parent(&dir, &path).map_err(storage(&path))?;
                 dir.symlink(&target, &path).map_err(storage(&path))?;
             }
-            kind => return Err(PackageError::Kind { path, kind }),
+            kind => return Err(PackageError::UnsupportedType { path, kind }),
         }
     }
     Ok(())
 }
 
 /// Ends a stream with an error where more is read of it than is left.
-struct Bounded<'a, R> {
+struct LimitedReader<'a, R> {
     from: R,
-    left: &'a Cell<u64>,
+    remaining: &'a Cell<u64>,
 }
 
-impl<R: Read> Read for Bounded<'_, R> {
+impl<R: Read> Read for LimitedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let left = self.left.get();
-        if left == 0 && !buffer.is_empty() {
+        let remaining = self.remaining.get();
+        if remaining == 0 && !buffer.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("the header of an entry has more than {LIMIT_HEADER_BYTES} bytes"),
+                format!("the header of an entry has more than {MAX_HEADER_BYTES} bytes"),
             ));
         }
-        let most = usize::try_from(left).unwrap_or(usize::MAX);
-        let most = buffer.len().min(most);
-        let read = self.from.read(&mut buffer[..most])?;
-        self.left.set(left - read as u64);
+        let max_len = usize::try_from(remaining).unwrap_or(usize::MAX);
+        let max_len = buffer.len().min(max_len);
+        let read = self.from.read(&mut buffer[..max_len])?;
+        self.remaining.set(remaining - read as u64);
         Ok(read)
     }
 }
 
-fn parent(dir: &Dir, path: &Path) -> io::Result<()> {
+fn create_parent(dir: &Dir, path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => dir.create_dir_all(parent),
         _ => Ok(()),
@@ -219,7 +219,7 @@ fn relative(path: &Path) -> Result<PathBuf, PackageError> {
 }
 
 /// Whether a link's target, read from where the link stands, stays beneath the root.
-fn stays(link: &Path, target: &Path) -> bool {
+fn link_stays_in_root(link: &Path, target: &Path) -> bool {
     let mut depth = link.components().count().saturating_sub(1);
     for component in target.components() {
         match component {
@@ -232,21 +232,21 @@ fn stays(link: &Path, target: &Path) -> bool {
     true
 }
 
-enum Copy {
+enum CopyError {
     Read(io::Error),
     Write(io::Error),
 }
 
 /// Copies and says which side failed: a broken archive is the user's, a full disk the node's.
-fn copy(from: &mut impl Read, to: &mut impl io::Write) -> Result<(), Copy> {
+fn copy(from: &mut impl Read, to: &mut impl io::Write) -> Result<(), CopyError> {
     let mut buffer = vec![0; 64 << 10];
     loop {
         let read = match from.read(&mut buffer) {
             Ok(0) => return Ok(()),
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(Copy::Read(error)),
+            Err(error) => return Err(CopyError::Read(error)),
         };
-        to.write_all(&buffer[..read]).map_err(Copy::Write)?;
+        to.write_all(&buffer[..read]).map_err(CopyError::Write)?;
     }
 }

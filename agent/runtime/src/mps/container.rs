@@ -5,7 +5,7 @@
 //! all of them.
 
 use super::Mps;
-use super::daemon::shared;
+use super::daemon::shared_device;
 use crate::attempt::Attempt;
 use agent_host::beneath;
 use std::collections::BTreeMap;
@@ -16,10 +16,10 @@ pub const SHELL: &str = "/bin/sh";
 /// Among the temporary files of an attempt whose container is to have a daemon: where its sockets are.
 const FOLDER: &str = "mps";
 /// In that folder once the daemon has a server.
-const SERVES: &str = "serves";
+const READY_MARKER: &str = "serves";
 /// Without a server, whoever used the device would be refused by the daemon. So there is none then, and the container
 /// is watched alone. A server takes a second or so to begin, and some seconds after which it never will.
-const BEGIN: &str = r#"
+const START_SCRIPT: &str = r#"
 ask() { echo "$1" | nvidia-cuda-mps-control; }
 serves() {
   nvidia-cuda-mps-control -d && ask "start_server -uid $(id -u)" || return
@@ -47,28 +47,28 @@ impl Mps {
     /// # Errors
     ///
     /// The disk's.
-    pub fn lay_out<'a>(
+    pub fn enable_in_container<'a>(
         &self,
         attempt: &Attempt,
         variables: impl IntoIterator<Item = &'a str>,
     ) -> io::Result<()> {
         // What an image does by itself begins with nothing else, and shells pass on no variable of another name.
-        let is_passed_on = |name: &str| {
+        let is_shell_identifier = |name: &str| {
             let is_letter = |byte: u8| byte.is_ascii_alphabetic() || byte == b'_';
             let is_inner = |byte: u8| is_letter(byte) || byte.is_ascii_digit();
             name.bytes().next().is_some_and(is_letter) && name.bytes().all(is_inner)
         };
-        let begins = !attempt.assignment.workload.command.is_empty()
-            && variables.into_iter().all(is_passed_on);
+        let can_wrap = !attempt.assignment.workload.command.is_empty()
+            && variables.into_iter().all(is_shell_identifier);
         match self.device_for(attempt) {
-            Some(_) if begins => fs::create_dir_all(attempt.temporary().join(FOLDER)),
+            Some(_) if can_wrap => fs::create_dir_all(attempt.temporary().join(FOLDER)),
             _ => Ok(()),
         }
     }
 }
 
 /// Whether the container is to begin with a daemon.
-pub fn is_laid_out(attempt: &Attempt) -> bool {
+pub fn is_enabled(attempt: &Attempt) -> bool {
     attempt.temporary().join(FOLDER).is_dir()
 }
 
@@ -82,13 +82,13 @@ pub fn remove(attempt: &Attempt) -> io::Result<()> {
 }
 
 /// Puts the daemon in front of a command; `temporary` is where the container has the attempt's temporary files.
-pub fn begin(
+pub fn wrap_command(
     attempt: &Attempt,
     temporary: &str,
     command: Vec<String>,
     environment: &mut BTreeMap<String, String>,
 ) -> Vec<String> {
-    let Some(device) = shared(&attempt.assignment).filter(|_| is_laid_out(attempt)) else {
+    let Some(device) = shared_device(&attempt.assignment).filter(|_| is_enabled(attempt)) else {
         return command;
     };
     let folder = format!("{temporary}/{FOLDER}");
@@ -104,15 +104,15 @@ pub fn begin(
         ]
         .map(|(name, value)| (name.to_owned(), value)),
     );
-    let begin = [SHELL, "-c", BEGIN.trim_start(), "sh"].map(str::to_owned);
-    begin.into_iter().chain(command).collect()
+    let wrapper = [SHELL, "-c", START_SCRIPT.trim_start(), "sh"].map(str::to_owned);
+    wrapper.into_iter().chain(command).collect()
 }
 
 /// Whether a daemon within holds the attempt's container.
-pub(super) fn holds(attempt: &Attempt) -> bool {
+pub(super) fn is_active(attempt: &Attempt) -> bool {
     let temporary = beneath::root(&attempt.temporary()).ok().flatten();
     let folder = temporary.and_then(|all| beneath::folder(&all, FOLDER).ok()?);
-    folder.is_some_and(|folder| folder.exists(SERVES))
+    folder.is_some_and(|folder| folder.exists(READY_MARKER))
 }
 
 #[cfg(test)]
@@ -122,7 +122,7 @@ mod tests {
     use std::process::Command;
 
     /// Has a server for whoever asks, if any.
-    fn control(programs: &Path, servers: &str) {
+    fn install_fake_control(programs: &Path, servers: &str) {
         let program = programs.join("nvidia-cuda-mps-control");
         let script = format!(
             "#!/bin/sh\n[ \"$1\" = -d ] && exit\nread -r question\ncase \"$question\" in\n\
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_run_as_it_is_and_told_of_the_daemon_only_where_that_has_a_server() {
+    fn wrapped_command_gets_mps_variables_only_if_server_starts() {
         let device = serde_json::json!({
             "id": "GPU-1", "index": 0, "share_milli": 400, "memory_mib": 4_096, "model": "T4",
             "simulated": false,
@@ -160,7 +160,7 @@ mod tests {
         let command = ["sh", "-c", script, "a b", "1", "2 3"].map(str::to_owned);
         let run = || {
             let mut environment = BTreeMap::new();
-            let command = begin(&attempt, &temporary, command.to_vec(), &mut environment);
+            let command = wrap_command(&attempt, &temporary, command.to_vec(), &mut environment);
             let output = Command::new(&command[0])
                 .args(&command[1..])
                 .envs(environment)
@@ -169,16 +169,19 @@ mod tests {
                 .unwrap();
             assert_eq!(output.status.code(), Some(7));
             assert!(output.stderr.is_empty());
-            (String::from_utf8(output.stdout).unwrap(), holds(&attempt))
+            (
+                String::from_utf8(output.stdout).unwrap(),
+                is_active(&attempt),
+            )
         };
-        let told = |limit: &str| format!("a b 2 2 3 {limit}\n");
+        let expected = |limit: &str| format!("a b 2 2 3 {limit}\n");
 
-        assert_eq!(run(), (told(""), false), "nothing was laid out");
+        assert_eq!(run(), (expected(""), false), "nothing was laid out");
         fs::create_dir(attempt.temporary().join(FOLDER)).unwrap();
-        assert_eq!(run(), (told(""), false), "there is no such program");
-        control(&programs, "");
-        assert_eq!(run(), (told(""), false), "it cannot start a server");
-        control(&programs, "7");
-        assert_eq!(run(), (told("0=4032M"), true));
+        assert_eq!(run(), (expected(""), false), "there is no such program");
+        install_fake_control(&programs, "");
+        assert_eq!(run(), (expected(""), false), "it cannot start a server");
+        install_fake_control(&programs, "7");
+        assert_eq!(run(), (expected("0=4032M"), true));
     }
 }

@@ -1,7 +1,7 @@
 //! The MPS daemon of each GPU, which runs without a container share.
 
 use crate::attempt::Attempt;
-use crate::attempt::secrets::in_memory;
+use crate::attempt::secrets::tmpfs_path;
 use agent_core::{Assignment, GrantedDevice, MemoryCap};
 use agent_host::disk::replace;
 use agent_host::subprocess;
@@ -13,13 +13,13 @@ use tokio::process::Command;
 
 const PROGRAM: &str = "nvidia-cuda-mps-control";
 /// What any daemon answers, and nothing comes of.
-const QUESTION: &str = "get_default_active_thread_percentage\n";
-const NAME: &str = "platform-mps-";
+const PING_COMMAND: &str = "get_default_active_thread_percentage\n";
+const FOLDER_PREFIX: &str = "platform-mps-";
 /// In the folder of an attempt that it holds: where the daemon's sockets are.
-const MARK: &str = "mps";
+const MARKER_FILE: &str = "mps";
 
 /// Whether this node has the service.
-pub fn is_there() -> bool {
+pub fn is_installed() -> bool {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&folders).any(|folder| folder.join(PROGRAM).exists())
 }
@@ -38,7 +38,7 @@ impl Mps {
     pub fn new(agent: &Path, caps: BTreeMap<String, MemoryCap>) -> Self {
         Self {
             // A socket's path is short, and the agent's need not be.
-            folder: in_memory(NAME, agent),
+            folder: tmpfs_path(FOLDER_PREFIX, agent),
             logs: agent.join("mps"),
             caps,
         }
@@ -49,13 +49,13 @@ impl Mps {
     /// # Errors
     ///
     /// In words, why it does not: the attempt is watched alone then.
-    pub async fn hold(&self, attempt: &Attempt) -> Result<(), String> {
+    pub async fn attach(&self, attempt: &Attempt) -> Result<(), String> {
         let Some(device) = self.device_for(attempt) else {
             return Ok(());
         };
         let pipes = self.start(&device.id).await?;
         let pipes = pipes.as_os_str().as_encoded_bytes();
-        replace(&attempt.folder, MARK, pipes)
+        replace(&attempt.folder, MARKER_FILE, pipes)
             .map_err(|error| format!("it cannot be written down: {error}"))
     }
 
@@ -63,7 +63,7 @@ impl Mps {
     pub(super) fn device_for<'a>(&self, attempt: &'a Attempt) -> Option<&'a GrantedDevice> {
         let watched =
             |device: &&GrantedDevice| self.caps.get(&device.id) == Some(&MemoryCap::Watch);
-        shared(&attempt.assignment).filter(watched)
+        shared_device(&attempt.assignment).filter(watched)
     }
 
     /// Starts the daemon of a device where none answers, and says where its sockets are.
@@ -74,8 +74,8 @@ impl Mps {
     pub async fn start(&self, device: &str) -> Result<PathBuf, String> {
         let pipes = self.folder.join(device);
         let logs = self.logs.join(device);
-        let made = [&pipes, &logs].into_iter().try_for_each(fs::create_dir_all);
-        made.map_err(|error| format!("its folders cannot be made: {error}"))?;
+        let created = [&pipes, &logs].into_iter().try_for_each(fs::create_dir_all);
+        created.map_err(|error| format!("its folders cannot be made: {error}"))?;
         let daemon = |argument: Option<&str>| {
             let mut command = Command::new(PROGRAM);
             command
@@ -88,10 +88,10 @@ impl Mps {
                 .stderr(Stdio::null());
             command
         };
-        if !succeeds(daemon(None), QUESTION).await? {
+        if !succeeds(daemon(None), PING_COMMAND).await? {
             // Somebody else may have started it meanwhile, and then this one says that it cannot.
             succeeds(daemon(Some("-d")), "").await?;
-            if !succeeds(daemon(None), QUESTION).await? {
+            if !succeeds(daemon(None), PING_COMMAND).await? {
                 return Err(format!("{PROGRAM} does not start; see {}", logs.display()));
             }
         }
@@ -100,8 +100,8 @@ impl Mps {
 }
 
 /// Whether the program ends well when it is told this.
-async fn succeeds(mut command: Command, told: &str) -> Result<bool, String> {
-    match subprocess::ask(&mut command, told).await {
+async fn succeeds(mut command: Command, input: &str) -> Result<bool, String> {
+    match subprocess::run(&mut command, input).await {
         Ok(output) => Ok(output.status.success()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Err(format!("{PROGRAM} is not there"))
@@ -111,7 +111,7 @@ async fn succeeds(mut command: Command, told: &str) -> Result<bool, String> {
 }
 
 /// The one device of which an assignment has a part. A process speaks to one daemon, so several are not held.
-pub(crate) fn shared(assignment: &Assignment) -> Option<&GrantedDevice> {
+pub(crate) fn shared_device(assignment: &Assignment) -> Option<&GrantedDevice> {
     match assignment.devices.as_slice() {
         [device] if !device.simulated && device.memory_mib > 0 => Some(device),
         _ => None,
@@ -120,18 +120,18 @@ pub(crate) fn shared(assignment: &Assignment) -> Option<&GrantedDevice> {
 
 /// The device whose daemon holds an attempt.
 pub fn device_of(attempt: &Attempt) -> Option<&str> {
-    let device = shared(&attempt.assignment)?;
-    is_held(attempt).then_some(&device.id)
+    let device = shared_device(&attempt.assignment)?;
+    is_attached(attempt).then_some(&device.id)
 }
 
-pub(crate) fn is_held(attempt: &Attempt) -> bool {
-    attempt.folder.join(MARK).exists()
+pub(crate) fn is_attached(attempt: &Attempt) -> bool {
+    attempt.folder.join(MARKER_FILE).exists()
 }
 
 /// What tells an attempt's processes of the daemon and of their part.
 pub fn variables(attempt: &Attempt) -> Vec<(String, String)> {
-    let pipes = fs::read_to_string(attempt.folder.join(MARK)).ok();
-    let (Some(pipes), Some(device)) = (pipes, shared(&attempt.assignment)) else {
+    let pipes = fs::read_to_string(attempt.folder.join(MARKER_FILE)).ok();
+    let (Some(pipes), Some(device)) = (pipes, shared_device(&attempt.assignment)) else {
         return Vec::new();
     };
     let mut variables = vec![

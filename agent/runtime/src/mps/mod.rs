@@ -7,13 +7,13 @@
 //! while it has runs is started anew for what they begin later.
 
 use crate::attempt::Attempt;
-use daemon::is_held;
+use daemon::is_attached;
 pub mod container;
 mod daemon;
 
-pub use daemon::{Mps, device_of, is_there, variables};
+pub use daemon::{Mps, device_of, is_installed, variables};
 
 /// Whether a daemon holds an attempt, its device's or its container's own.
-pub fn holds(attempt: &Attempt) -> bool {
-    is_held(attempt) || container::holds(attempt)
+pub fn is_active(attempt: &Attempt) -> bool {
+    is_attached(attempt) || container::is_active(attempt)
 }

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 const HOOK: &str = include_str!("platform_indexes.py");
 /// Has Python read the module when it starts.
-const AT_START: &str = "import platform_indexes\n";
+const STARTUP_IMPORT: &str = "import platform_indexes\n";
 
 /// Names of packages, and `prefix*`, to where alone they come from.
 pub type Indexes = BTreeMap<String, String>;
@@ -24,7 +24,7 @@ pub fn files(indexes: &Indexes) -> Vec<(&'static str, String)> {
             "platform_indexes.json",
             serde_json::json!(indexes).to_string(),
         ),
-        ("platform_indexes.pth", AT_START.to_owned()),
+        ("platform_indexes.pth", STARTUP_IMPORT.to_owned()),
     ]
 }
 

@@ -7,30 +7,30 @@ use tokio::sync::{Mutex as Gate, OwnedMutexGuard};
 
 /// Whose turn it is, by key.
 #[derive(Debug, Default)]
-pub struct Turns {
-    gates: Mutex<HashMap<String, Weak<Gate<()>>>>,
+pub struct InstallLocks {
+    locks: Mutex<HashMap<String, Weak<Gate<()>>>>,
 }
 
-impl Turns {
+impl InstallLocks {
     /// Waits for a turn, which ends when it is dropped. Whoever had it before may have left nothing to do.
-    pub async fn take(&self, key: &str, progress: &Progress) -> OwnedMutexGuard<()> {
-        let gate = self.gate(key);
-        if let Ok(turn) = Arc::clone(&gate).try_lock_owned() {
-            return turn;
+    pub async fn acquire(&self, key: &str, progress: &Progress) -> OwnedMutexGuard<()> {
+        let mutex = self.mutex(key);
+        if let Ok(guard) = Arc::clone(&mutex).try_lock_owned() {
+            return guard;
         }
         progress.report("waiting for another run to install the same requirements");
-        gate.lock_owned().await
+        mutex.lock_owned().await
     }
 
-    fn gate(&self, key: &str) -> Arc<Gate<()>> {
-        let mut gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
+    fn mutex(&self, key: &str) -> Arc<Gate<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
         // Who waits or works keeps the gate: a newcomer with another would work beside them.
-        gates.retain(|_, gate| gate.strong_count() > 0);
-        if let Some(gate) = gates.get(key).and_then(Weak::upgrade) {
-            return gate;
+        locks.retain(|_, mutex| mutex.strong_count() > 0);
+        if let Some(mutex) = locks.get(key).and_then(Weak::upgrade) {
+            return mutex;
         }
-        let gate = Arc::new(Gate::new(()));
-        gates.insert(key.to_owned(), Arc::downgrade(&gate));
-        gate
+        let mutex = Arc::new(Gate::new(()));
+        locks.insert(key.to_owned(), Arc::downgrade(&mutex));
+        mutex
     }
 }

@@ -13,14 +13,14 @@ const METADATA_HEAD_BYTES: u64 = 4096;
 
 /// What is installed in an environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Installed {
+pub struct InstalledPackages {
     /// Versions by normalised name.
     pub packages: BTreeMap<String, String>,
     /// `name==version` of the packages that came from an index.
     pub pins: Vec<String>,
 }
 
-impl Installed {
+impl InstalledPackages {
     /// Reads `site-packages` folders. The first folder that has a package wins, as it does for imports.
     pub fn read(sites: &[PathBuf]) -> Self {
         let mut installed = Self::default();
@@ -110,7 +110,8 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        let installed = Installed::read(&["a", "missing", "b"].map(|site| root.path().join(site)));
+        let installed =
+            InstalledPackages::read(&["a", "missing", "b"].map(|site| root.path().join(site)));
         assert_eq!(installed.pins, ["acme-core==2+cpu", "old==3"]);
         assert_eq!(installed.packages["own"], "1");
         assert!(installed.satisfies(&["old==3".to_owned(), "unused==1".to_owned()]));

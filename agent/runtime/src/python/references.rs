@@ -11,13 +11,13 @@ use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
 /// Largest requirements file that makes sense; a model or an archive given by mistake is larger.
-pub(crate) const LIMIT_BYTES: u64 = 1 << 20;
+pub(crate) const MAX_REQUIREMENTS_BYTES: u64 = 1 << 20;
 /// Options whose value is another list; the short ones also without a space.
-const LISTS: [&str; 4] = ["--requirement", "--constraint", "-r", "-c"];
-const EDITABLE: [&str; 2] = ["--editable", "-e"];
-const LINKS: [&str; 2] = ["--find-links", "-f"];
+const INCLUDE_OPTIONS: [&str; 4] = ["--requirement", "--constraint", "-r", "-c"];
+const EDITABLE_OPTIONS: [&str; 2] = ["--editable", "-e"];
+const FIND_LINKS_OPTIONS: [&str; 2] = ["--find-links", "-f"];
 /// Packages that are one file.
-const ARCHIVES: [&str; 12] = [
+const ARCHIVE_EXTENSIONS: [&str; 12] = [
     ".whl",
     ".zip",
     ".tar.gz",
@@ -32,9 +32,9 @@ const ARCHIVES: [&str; 12] = [
     ".tar.lzma",
 ];
 /// What tools leave within a project, which is none of its content.
-const LEFT_BY_TOOLS: [&str; 3] = [".git", "__pycache__", ".ipynb_checkpoints"];
+const IGNORED_FOLDERS: [&str; 3] = [".git", "__pycache__", ".ipynb_checkpoints"];
 /// How deep within a project files are looked at that may state its dependencies, as `packages/own/pyproject.toml` does.
-const DEPTH_OF_DEPENDENCIES: usize = 3;
+const MAX_MANIFEST_DEPTH: usize = 3;
 
 /// What requirements refer to in the folder of a run. All paths are relative to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub struct References {
     /// Folders with a project in source.
     pub projects: BTreeSet<PathBuf>,
     /// Files and folders of the machine, as written.
-    pub outside: Vec<String>,
+    pub external: Vec<String>,
     /// Whether a requirement has a `--hash`.
     pub has_hashes: bool,
     /// Options that say where packages come from and which are taken, as written.
@@ -57,7 +57,7 @@ pub struct References {
 
 /// Which files of a project count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OfProjects {
+pub enum ProjectScope {
     /// All, as far as they are its content.
     Everything,
     /// Those that may state what it depends on.
@@ -66,34 +66,34 @@ pub enum OfProjects {
 
 impl References {
     /// Those of the list `file`, whose text is known.
-    pub(crate) fn of(folder: &Dir, file: &Path, text: &str) -> Self {
-        let mut found = Self::default();
+    pub(crate) fn collect(folder: &Dir, file: &Path, text: &str) -> Self {
+        let mut references = Self::default();
         let mut packages = Vec::new();
-        found.follow(folder, file, text, &mut packages);
+        references.follow(folder, file, text, &mut packages);
         // pip takes them from the folder that it is started in: that of the list, or the project's.
-        let beside = file.parent().unwrap_or(Path::new("")).to_owned();
-        let is_there = |base: &Path| {
+        let parent = file.parent().unwrap_or(Path::new("")).to_owned();
+        let exists = |base: &Path| {
             packages.iter().all(|package: &String| {
-                within(base, package).is_none_or(|path| is_package(folder, &path))
+                resolve(base, package).is_none_or(|path| is_package(folder, &path))
             })
         };
-        found.base = match !is_there(&beside) && is_there(Path::new("")) {
+        references.base = match !exists(&parent) && exists(Path::new("")) {
             true => PathBuf::new(),
-            false => beside,
+            false => parent,
         };
         for package in packages {
-            let Some(path) = within(&found.base, &package) else {
-                found.outside.push(package);
+            let Some(path) = resolve(&references.base, &package) else {
+                references.external.push(package);
                 continue;
             };
             match folder.metadata(or_dot(&path)) {
-                Ok(about) if about.is_dir() => found.projects.insert(path),
-                Ok(_) => found.files.insert(path),
+                Ok(metadata) if metadata.is_dir() => references.projects.insert(path),
+                Ok(_) => references.files.insert(path),
                 // The installer says so.
                 Err(_) => continue,
             };
         }
-        found
+        references
     }
 
     /// Adds a list, and what it names.
@@ -101,31 +101,37 @@ impl References {
         if !self.files.insert(file.to_owned()) {
             return;
         }
-        let beside = file.parent().unwrap_or(Path::new(""));
+        let parent = file.parent().unwrap_or(Path::new(""));
         for line in lines(text) {
             self.has_hashes |= line
                 .split_whitespace()
                 .any(|word| word.starts_with("--hash"));
-            if let Some(list) = value(&line, &LISTS) {
-                self.follow_list(folder, beside, list, packages);
-            } else if let Some(links) = value(&line, &LINKS) {
-                self.add_links(folder, beside, links);
-            } else if let Some(project) = value(&line, &EDITABLE) {
-                packages.extend(local(project, true));
+            if let Some(list) = value(&line, &INCLUDE_OPTIONS) {
+                self.follow_include(folder, parent, list, packages);
+            } else if let Some(links) = value(&line, &FIND_LINKS_OPTIONS) {
+                self.add_links(folder, parent, links);
+            } else if let Some(project) = value(&line, &EDITABLE_OPTIONS) {
+                packages.extend(local_path(project, true));
             } else if !line.starts_with('-') {
-                packages.extend(local(&line, false));
+                packages.extend(local_path(&line, false));
             } else if !line.starts_with("--require-hashes") {
                 self.options.push(line);
             }
         }
     }
 
-    fn follow_list(&mut self, folder: &Dir, beside: &Path, list: &str, packages: &mut Vec<String>) {
+    fn follow_include(
+        &mut self,
+        folder: &Dir,
+        parent: &Path,
+        list: &str,
+        packages: &mut Vec<String>,
+    ) {
         if list.contains("://") && !list.starts_with("file:") {
             return;
         }
-        let Some(path) = within(beside, list) else {
-            return self.outside.push(list.to_owned());
+        let Some(path) = resolve(parent, list) else {
+            return self.external.push(list.to_owned());
         };
         // What cannot be read is the installer's to refuse.
         let Ok(bytes) = read(folder, &path) else {
@@ -140,12 +146,12 @@ impl References {
     }
 
     /// Adds the packages of a folder in which versions are looked for.
-    fn add_links(&mut self, folder: &Dir, beside: &Path, links: &str) {
-        let is_address = links.contains("://") && !links.starts_with("file:");
-        let Some(path) = within(beside, links).filter(|_| !is_address) else {
+    fn add_links(&mut self, folder: &Dir, parent: &Path, links: &str) {
+        let is_url = links.contains("://") && !links.starts_with("file:");
+        let Some(path) = resolve(parent, links).filter(|_| !is_url) else {
             self.options.push(format!("--find-links {links}"));
-            if !is_address {
-                self.outside.push(links.to_owned());
+            if !is_url {
+                self.external.push(links.to_owned());
             }
             return;
         };
@@ -160,12 +166,12 @@ impl References {
     }
 
     /// Whether packages come from an index that the requirements name, or from none.
-    pub fn names_index(&self) -> bool {
-        let says = |line: &String| {
+    pub fn overrides_index(&self) -> bool {
+        let is_index_option = |line: &String| {
             value(line, &["--index-url", "-i", "--pypi-url"]).is_some()
                 || line.starts_with("--no-index")
         };
-        self.options.iter().any(says)
+        self.options.iter().any(is_index_option)
     }
 
     /// A list that names no package, and has all options of the others.
@@ -179,10 +185,10 @@ impl References {
     }
 
     /// All files by whose content an environment differs from others.
-    pub fn paths(&self, folder: &Dir, of_projects: OfProjects) -> io::Result<BTreeSet<PathBuf>> {
+    pub fn paths(&self, folder: &Dir, scope: ProjectScope) -> io::Result<BTreeSet<PathBuf>> {
         let mut paths = self.files.clone();
         for project in &self.projects {
-            add_project(folder, project, 1, of_projects, &mut paths)?;
+            add_project(folder, project, 1, scope, &mut paths)?;
         }
         Ok(paths)
     }
@@ -190,7 +196,7 @@ impl References {
 
 /// What an installer is to read in place of a list that has comments in an unknown encoding: the same without them. None of
 /// a file that it can read itself.
-pub fn readable(folder: &Dir, file: &Path) -> Option<String> {
+pub fn strip_undecodable_comments(folder: &Dir, file: &Path) -> Option<String> {
     if is_archive(&file.to_string_lossy()) {
         return None;
     }
@@ -208,11 +214,11 @@ pub fn digest(folder: &Dir, paths: &BTreeSet<PathBuf>) -> [u8; 32] {
         let file = folder.open(path);
         let added = file.and_then(|file| add_content(file, &mut content));
         // One that cannot be read is told apart from an empty one; the installer says why, if it needs it.
-        let is_there = added.is_ok();
+        let exists = added.is_ok();
         let name = path.as_os_str().as_encoded_bytes();
         all.update((name.len() as u64).to_le_bytes());
         all.update(name);
-        all.update([u8::from(is_there)]);
+        all.update([u8::from(exists)]);
         all.update(content.finalize());
     }
     all.finalize().into()
@@ -230,27 +236,26 @@ fn add_content(mut file: impl Read, hasher: &mut Sha256) -> io::Result<()> {
 
 fn add_project(
     folder: &Dir,
-    within: &Path,
+    project: &Path,
     depth: usize,
-    of_projects: OfProjects,
+    scope: ProjectScope,
     paths: &mut BTreeSet<PathBuf>,
 ) -> io::Result<()> {
-    for entry in folder.read_dir(or_dot(within))? {
+    for entry in folder.read_dir(or_dot(project))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let path = within.join(entry.file_name());
+        let path = project.join(entry.file_name());
         let kind = entry.file_type()?;
-        if LEFT_BY_TOOLS.contains(&name.as_str()) || name.ends_with(".egg-info") {
+        if IGNORED_FOLDERS.contains(&name.as_str()) || name.ends_with(".egg-info") {
             continue;
         }
         if kind.is_dir() {
             let is_environment = folder.exists(path.join("pyvenv.cfg"));
-            let is_too_deep =
-                depth == DEPTH_OF_DEPENDENCIES && of_projects == OfProjects::Dependencies;
+            let is_too_deep = depth == MAX_MANIFEST_DEPTH && scope == ProjectScope::Dependencies;
             if !is_environment && !is_too_deep {
-                add_project(folder, &path, depth + 1, of_projects, paths)?;
+                add_project(folder, &path, depth + 1, scope, paths)?;
             }
-        } else if of_projects == OfProjects::Everything || may_state_dependencies(&entry, &name) {
+        } else if scope == ProjectScope::Everything || may_declare_dependencies(&entry, &name) {
             paths.insert(path);
         }
     }
@@ -258,10 +263,10 @@ fn add_project(
 }
 
 /// Whether a project's dependencies may stand in a file, or be read from it when the project is built.
-fn may_state_dependencies(entry: &cap_std::fs::DirEntry, name: &str) -> bool {
+fn may_declare_dependencies(entry: &cap_std::fs::DirEntry, name: &str) -> bool {
     let is_small = || {
-        let size = entry.metadata().map(|about| about.len());
-        size.is_ok_and(|size| size <= LIMIT_BYTES)
+        let size = entry.metadata().map(|metadata| metadata.len());
+        size.is_ok_and(|size| size <= MAX_REQUIREMENTS_BYTES)
     };
     let kinds = [".toml", ".cfg", ".txt", ".in"];
     name == "setup.py" || kinds.iter().any(|kind| name.ends_with(kind)) && is_small()
@@ -270,7 +275,7 @@ fn may_state_dependencies(entry: &cap_std::fs::DirEntry, name: &str) -> bool {
 fn read(folder: &Dir, path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let file = folder.open(path)?;
-    file.take(LIMIT_BYTES).read_to_end(&mut bytes)?;
+    file.take(MAX_REQUIREMENTS_BYTES).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
@@ -305,39 +310,39 @@ fn expanded(line: &str) -> String {
 
 /// The value of one of these options, if the line is about it.
 fn value<'a>(line: &'a str, options: &[&str]) -> Option<&'a str> {
-    let of_option = |option: &&str| {
+    let parse_option = |option: &&str| {
         let rest = line.strip_prefix(option)?;
         let is_long = option.starts_with("--");
         let is_end = rest.starts_with([' ', '\t', '=']);
         (is_end || !is_long).then(|| rest.trim_start_matches([' ', '\t', '=']))
     };
-    let value = options.iter().find_map(of_option)?;
+    let value = options.iter().find_map(parse_option)?;
     Some(value.trim_matches(['"', '\'']))
 }
 
 /// The path of a package, if it is named by one.
-fn local(requirement: &str, is_editable: bool) -> Option<String> {
-    let written = requirement.split(" --").next()?.trim();
-    let named = written.split_once('@').filter(|(name, _)| {
+fn local_path(requirement: &str, is_editable: bool) -> Option<String> {
+    let raw = requirement.split(" --").next()?.trim();
+    let named = raw.split_once('@').filter(|(name, _)| {
         let mut name = name.trim().chars();
-        name.all(|letter| letter.is_alphanumeric() || "-_.[], ".contains(letter))
+        name.all(|character| character.is_alphanumeric() || "-_.[], ".contains(character))
     });
-    let place = named.map_or(written, |(_, place)| place.trim());
+    let place = named.map_or(raw, |(_, place)| place.trim());
     let place = place.split(';').next()?.trim();
     let before_extras = place
         .strip_suffix(']')
         .and_then(|place| place.rsplit_once('['));
     let place = before_extras.map_or(place, |(place, _)| place);
     let is_file = place.starts_with("file:");
-    let is_address = place.contains("://") && !is_file;
+    let is_url = place.contains("://") && !is_file;
     let is_path = place.contains('/') || place.starts_with('.') || is_archive(place);
     (is_file || is_editable || is_path && !place.contains([' ', '=', '<', '>']))
         .then(|| place.to_owned())
-        .filter(|_| !is_address)
+        .filter(|_| !is_url)
 }
 
 fn is_archive(name: &str) -> bool {
-    ARCHIVES.iter().any(|end| name.ends_with(end))
+    ARCHIVE_EXTENSIONS.iter().any(|end| name.ends_with(end))
 }
 
 fn is_package(folder: &Dir, path: &Path) -> bool {
@@ -348,11 +353,11 @@ fn is_package(folder: &Dir, path: &Path) -> bool {
 }
 
 /// A path of the run's folder, from what is written in one of its folders; none if it leads out.
-fn within(base: &Path, written: &str) -> Option<PathBuf> {
-    let written = written.strip_prefix("file:").unwrap_or(written);
-    let written = written.split('#').next()?;
+fn resolve(base: &Path, raw: &str) -> Option<PathBuf> {
+    let raw = raw.strip_prefix("file:").unwrap_or(raw);
+    let raw = raw.split('#').next()?;
     let mut path = base.to_owned();
-    for part in Path::new(written).components() {
+    for part in Path::new(raw).components() {
         match part {
             Component::Normal(name) => path.push(name),
             Component::CurDir => {}
@@ -376,9 +381,9 @@ mod tests {
     use super::*;
     use std::fs;
 
-    struct Place(tempfile::TempDir);
+    struct Fixture(tempfile::TempDir);
 
-    impl Place {
+    impl Fixture {
         fn with(files: &[(&str, &str)]) -> Self {
             let place = Self(tempfile::tempdir().unwrap());
             files
@@ -399,19 +404,19 @@ mod tests {
 
         fn references(&self, file: &str) -> References {
             let text = fs::read_to_string(self.0.path().join(file)).unwrap();
-            References::of(&self.folder(), Path::new(file), &text)
+            References::collect(&self.folder(), Path::new(file), &text)
         }
 
-        fn digest(&self, of_projects: OfProjects) -> [u8; 32] {
-            let found = self.references("requirements.txt");
-            let paths = found.paths(&self.folder(), of_projects).unwrap();
+        fn digest(&self, scope: ProjectScope) -> [u8; 32] {
+            let references = self.references("requirements.txt");
+            let paths = references.paths(&self.folder(), scope).unwrap();
             digest(&self.folder(), &paths)
         }
     }
 
     #[test]
-    fn every_way_to_name_a_file_or_a_project_is_followed() {
-        let place = Place::with(&[
+    fn follows_every_form_of_local_reference() {
+        let place = Fixture::with(&[
             ("own.whl", ""),
             ("own-1.tar.gz", ""),
             ("wheels/a.whl", ""),
@@ -436,11 +441,14 @@ mod tests {
             ("-f ./wheels/", "wheels/a.whl"),
         ] {
             place.write("requirements.txt", line);
-            let found = place.references("requirements.txt");
-            assert!(found.files.contains(Path::new(file)), "{line}: {found:?}");
-            assert!(!found.files.contains(Path::new("wheels/notes.md")));
+            let references = place.references("requirements.txt");
             assert!(
-                found.projects.is_empty() && found.outside.is_empty(),
+                references.files.contains(Path::new(file)),
+                "{line}: {references:?}"
+            );
+            assert!(!references.files.contains(Path::new("wheels/notes.md")));
+            assert!(
+                references.projects.is_empty() && references.external.is_empty(),
                 "{line}"
             );
         }
@@ -454,13 +462,13 @@ mod tests {
             ("ours @ file:./lib", "lib"),
         ] {
             place.write("requirements.txt", line);
-            let found = place.references("requirements.txt").projects;
-            assert_eq!(found, [PathBuf::from(folder)].into(), "{line}");
+            let references = place.references("requirements.txt").projects;
+            assert_eq!(references, [PathBuf::from(folder)].into(), "{line}");
         }
     }
 
     #[test]
-    fn packages_of_an_index_and_addresses_refer_to_nothing_and_other_folders_are_told() {
+    fn ignores_remote_packages_and_reports_external_paths() {
         for line in [
             "numpy>=1.21; python_version >= \"3.9\"",
             "-e git+https://code.example/own.git@main#egg=own",
@@ -471,10 +479,14 @@ mod tests {
             "--find-links https://packages.example/links",
             "# ./notes",
         ] {
-            let place = Place::with(&[("requirements.txt", line)]);
-            let found = place.references("requirements.txt");
-            let (files, projects) = (found.files.len(), found.projects.len());
-            assert_eq!((files, projects, found.outside.len()), (1, 0, 0), "{line}");
+            let place = Fixture::with(&[("requirements.txt", line)]);
+            let references = place.references("requirements.txt");
+            let (files, projects) = (references.files.len(), references.projects.len());
+            assert_eq!(
+                (files, projects, references.external.len()),
+                (1, 0, 0),
+                "{line}"
+            );
         }
         for line in [
             "/srv/own.whl",
@@ -483,15 +495,15 @@ mod tests {
             "-f /srv/wheels",
             "-e ../own",
         ] {
-            let place = Place::with(&[("requirements.txt", line)]);
-            let found = place.references("requirements.txt");
-            assert_eq!(found.outside.len(), 1, "{line}");
+            let place = Fixture::with(&[("requirements.txt", line)]);
+            let references = place.references("requirements.txt");
+            assert_eq!(references.external.len(), 1, "{line}");
         }
     }
 
     #[test]
-    fn paths_are_relative_to_the_list_or_to_the_project_wherever_all_are_found() {
-        let place = Place::with(&[
+    fn base_is_requirements_folder_or_project_root() {
+        let place = Fixture::with(&[
             ("requirements/train.txt", "-e .\n./lib"),
             ("requirements/own.txt", "./own.whl"),
             ("requirements/own.whl", ""),
@@ -504,15 +516,16 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_follows_the_content_of_all_that_is_referred_to() {
-        let place = Place::with(&[
+    fn digest_changes_with_referenced_content() {
+        let place = Fixture::with(&[
             ("requirements.txt", "-r base.txt\n-e .\n"),
             ("base.txt", "numpy"),
             ("pyproject.toml", ""),
             ("ours/model.py", "1"),
         ]);
-        let digests =
-            || [OfProjects::Dependencies, OfProjects::Everything].map(|of| place.digest(of));
+        let digests = || {
+            [ProjectScope::Dependencies, ProjectScope::Everything].map(|scope| place.digest(scope))
+        };
         let first = digests();
         place.write("ours.egg-info/requires.txt", "left by an installer");
         assert_eq!(digests(), first);

@@ -1,7 +1,7 @@
 //! What a run wants installed: its requirements file with all that it refers to, read beneath its package and nowhere
 //! else, and what its command needs beside them. The same for an environment on the node and for one in an image.
 
-use super::references::{LIMIT_BYTES, References};
+use super::references::{MAX_REQUIREMENTS_BYTES, References};
 use crate::attempt::{Attempt, LaunchFailure, storage_failure};
 use agent_host::text;
 use cap_std::fs::Dir;
@@ -31,10 +31,10 @@ pub struct Requirements {
 
 impl Requirements {
     /// None when nothing is to be installed.
-    pub fn of(attempt: &Attempt) -> Result<Option<Self>, LaunchFailure> {
-        let asked = attempt.assignment.workload.requirements_path.as_str();
-        let declared = declared(&attempt.folder);
-        let (file, text) = match asked {
+    pub fn load(attempt: &Attempt) -> Result<Option<Self>, LaunchFailure> {
+        let path = attempt.assignment.workload.requirements_path.as_str();
+        let declared = declared_path(&attempt.folder);
+        let (file, text) = match path {
             "" if declared.exists() => {
                 let text = std::fs::read_to_string(&declared)
                     .map_err(|error| storage_failure(&declared, &error))?;
@@ -42,8 +42,8 @@ impl Requirements {
             }
             "" => (None, String::new()),
             _ => (
-                Some(attempt.work().join(asked)),
-                read(&folder(attempt)?, asked)?,
+                Some(attempt.work().join(path)),
+                read(&folder(attempt)?, path)?,
             ),
         };
         let extras = extra_packages(&attempt.assignment.workload.command);
@@ -51,7 +51,7 @@ impl Requirements {
             return Ok(None);
         }
         let references = match &file {
-            Some(_) => References::of(&folder(attempt)?, Path::new(asked), &text),
+            Some(_) => References::collect(&folder(attempt)?, Path::new(path), &text),
             None => References::default(),
         };
         // Hashed requirements pin every package already, and pip rejects constraints without hashes next to them.
@@ -79,7 +79,7 @@ impl Requirements {
 
 /// Where requirements may lie that are no file of the package, in the folder of an attempt: `platform run --dev` works in
 /// the user's own folder, and adds nothing to it.
-pub fn declared(attempt: &Path) -> PathBuf {
+pub fn declared_path(attempt: &Path) -> PathBuf {
     attempt.join("declared.txt")
 }
 
@@ -102,20 +102,21 @@ fn extra_packages(command: &[String]) -> &'static [&'static str] {
     }
 }
 
-fn read(folder: &Dir, asked: &str) -> Result<String, LaunchFailure> {
-    let refused = |why: &str| LaunchFailure::user(format!("requirements file {asked:?} {why}"));
+fn read(folder: &Dir, path: &str) -> Result<String, LaunchFailure> {
+    let invalid =
+        |reason: &str| LaunchFailure::user(format!("requirements file {path:?} {reason}"));
     let file = folder
-        .open(asked)
-        .map_err(|error| refused(&format!("cannot be read in the package: {error}")))?;
+        .open(path)
+        .map_err(|error| invalid(&format!("cannot be read in the package: {error}")))?;
     let mut bytes = Vec::new();
-    file.take(LIMIT_BYTES + 1)
+    file.take(MAX_REQUIREMENTS_BYTES + 1)
         .read_to_end(&mut bytes)
-        .map_err(|error| refused(&format!("cannot be read: {error}")))?;
-    if bytes.len() as u64 > LIMIT_BYTES {
-        return Err(refused(&format!(
-            "is larger than {LIMIT_BYTES} bytes; is it a list of packages?"
+        .map_err(|error| invalid(&format!("cannot be read: {error}")))?;
+    if bytes.len() as u64 > MAX_REQUIREMENTS_BYTES {
+        return Err(invalid(&format!(
+            "is larger than {MAX_REQUIREMENTS_BYTES} bytes; is it a list of packages?"
         )));
     }
     text::decode_requirements(&bytes)
-        .map_err(|error| refused(&format!("cannot be read: {error}; save it as UTF-8")))
+        .map_err(|error| invalid(&format!("cannot be read: {error}; save it as UTF-8")))
 }

@@ -1,7 +1,7 @@
 //! Fills environments: with what is required for all who require the same, and with a run's own projects.
 
-use super::installers::{self, MARKER, Order, Python};
-use super::interpreters::Pythons;
+use super::installers::{self, COMPLETE_MARKER, InstallRequest, Python};
+use super::interpreters::InterpreterCache;
 use super::{install_sandbox, overlay, pip, reuse};
 use crate::process::orphans;
 use agent_host::beneath;
@@ -23,9 +23,9 @@ use tokio::sync::OnceCell;
 
 /// In an environment: which projects of a run's folder are installed on top of it.
 const PROJECTS: &str = "projects";
-const TAKE_PROJECTS_OUT: &str = include_str!("projects.py");
+const REMOVE_PROJECTS_SCRIPT: &str = include_str!("projects.py");
 /// Has pip install old projects in the way that keeps where they come from.
-const SAY_WHERE_FROM: &str = "PIP_USE_PEP517";
+const PIP_USE_PEP517: &str = "PIP_USE_PEP517";
 /// In an attempt's folder: options of its requirements.
 const OPTIONS: &str = "options.txt";
 /// In an attempt's folder: its lists of requirements, where the installer cannot read those of the run's folder.
@@ -33,23 +33,27 @@ const LISTS: &str = "lists";
 
 /// Has what it takes to fill them.
 #[derive(Debug)]
-pub(crate) struct Builder {
+pub(crate) struct EnvironmentBuilder {
     interpreter: PathBuf,
     /// Where environments with pip alone are, one for each Python.
-    pips: PathBuf,
-    pub(crate) pythons: Pythons,
+    pip_root: PathBuf,
+    pub(crate) interpreters: InterpreterCache,
     python: OnceCell<Python>,
     uv: OnceCell<Option<PathBuf>>,
     /// What pip is told here.
     settings: OnceCell<pip::Settings>,
 }
 
-impl Builder {
-    pub(crate) fn new(interpreter: PathBuf, pips: PathBuf, pythons: Pythons) -> Self {
+impl EnvironmentBuilder {
+    pub(crate) fn new(
+        interpreter: PathBuf,
+        pip_root: PathBuf,
+        interpreters: InterpreterCache,
+    ) -> Self {
         Self {
             interpreter,
-            pips,
-            pythons,
+            pip_root,
+            interpreters,
             python: OnceCell::new(),
             uv: OnceCell::new(),
             settings: OnceCell::new(),
@@ -58,7 +62,7 @@ impl Builder {
 
     pub(crate) async fn python(&self) -> Result<&Python, String> {
         self.python
-            .get_or_try_init(|| self.pythons.ask(&self.interpreter))
+            .get_or_try_init(|| self.interpreters.query(&self.interpreter))
             .await
     }
 
@@ -76,11 +80,11 @@ impl Builder {
 
     pub(crate) fn pip_folder(&self, python: &Python) -> PathBuf {
         let name = hex::encode(Sha256::digest(python.identity()));
-        self.pips.join(&name[..32])
+        self.pip_root.join(&name[..32])
     }
 
     /// An environment with pip alone.
-    pub(crate) async fn make_pip(
+    pub(crate) async fn build_pip_environment(
         &self,
         python: &Python,
         folder: &Path,
@@ -89,17 +93,17 @@ impl Builder {
         // What goes wrong here is nothing for the run's own log.
         let log = attempt.folder.join("pip.log");
         if create(None, python, folder, attempt, &log).await.is_ok() {
-            return complete(folder).await;
+            return mark_complete(folder).await;
         }
         let uv = self.uv().await;
         create(uv, python, folder, attempt, &log).await?;
-        let settings = pip::settings_of(std::env::vars());
+        let settings = pip::settings_from_env(std::env::vars());
         let uv = Command::new(uv.unwrap_or(Path::new("uv")));
         let mut install = uv_installer(uv, folder, &settings, false);
         install.arg("pip").current_dir(&attempt.folder);
         let installed = installers::run(install, &log).await?;
-        installed.map_err(|tail| refused("installing pip", &tail))?;
-        complete(folder).await
+        installed.map_err(|tail| install_failure("installing pip", &tail))?;
+        mark_complete(folder).await
     }
 
     /// An environment with what is required, but for projects of the run's folder.
@@ -107,27 +111,28 @@ impl Builder {
         &self,
         python: &Python,
         environment: &Path,
-        order: Order<'_>,
+        request: InstallRequest<'_>,
     ) -> Result<(), LaunchFailure> {
-        let Order {
+        let InstallRequest {
             attempt,
             requirements,
             ..
-        } = order;
-        let _place = agent_host::crash_points::around("persist", "an environment");
+        } = request;
+        let _crash_point = agent_host::crash_points::around("persist", "an environment");
         let log = attempt.log();
         let uv = self.uv_for(attempt).await;
-        let is_uv_left_out = uv.is_none() && self.uv().await.is_some();
+        let is_uv_skipped = uv.is_none() && self.uv().await.is_some();
         let created = create(uv, python, environment, attempt, &log).await;
-        created.map_err(|failure| match is_uv_left_out {
-            true => failure
-                .about("uv cannot keep to the indexes that the policy binds packages to, and pip"),
+        created.map_err(|failure| match is_uv_skipped {
+            true => failure.with_prefix(
+                "uv cannot keep to the indexes that the policy binds packages to, and pip",
+            ),
             false => failure,
         })?;
         if uv.is_none()
-            && let Err(why) = reuse::seed(python, environment, order).await
+            && let Err(reason) = reuse::seed(python, environment, request).await
         {
-            tracing::warn!(run = %attempt.key(), why, "cannot reuse installed packages");
+            tracing::warn!(run = %attempt.key(), reason, "cannot reuse installed packages");
             create(uv, python, environment, attempt, &log).await?;
         }
         let indexes = &attempt.assignment.workload.package_indexes;
@@ -135,13 +140,13 @@ impl Builder {
             .map_err(|error| storage_failure(environment, &error))?;
         let references = &requirements.references;
         let folder = attempt.work().join(&references.base);
-        let mut install = self.installer(environment, &folder, order).await?;
+        let mut install = self.installer(environment, &folder, request).await?;
         let mut empty = requirements.extras.is_empty();
         if let Some(file) = &requirements.file {
             install
                 .arg("-r")
-                .arg(readable(file, requirements, attempt)?);
-            empty = empty && fs::metadata(file).is_ok_and(|about| about.len() == 0);
+                .arg(utf8_requirements(file, requirements, attempt)?);
+            empty = empty && fs::metadata(file).is_ok_and(|metadata| metadata.len() == 0);
         }
         install.args(requirements.extras);
         if !requirements.constraints.is_empty() {
@@ -150,18 +155,18 @@ impl Builder {
             install.arg("-r").arg(list);
         }
         if !references.projects.is_empty() {
-            install.env(SAY_WHERE_FROM, "1");
+            install.env(PIP_USE_PEP517, "1");
         }
         if !empty && let Err(tail) = installers::run(install, &log).await? {
             let _ = fs::remove_dir_all(environment);
-            return Err(refused("installing requirements", &tail));
+            return Err(install_failure("installing requirements", &tail));
         }
         if !references.projects.is_empty() {
-            take_projects_out(python, environment, order).await?;
+            remove_projects(python, environment, request).await?;
         }
-        reuse::register(python, environment, order)
+        reuse::register(python, environment, request)
             .map_err(|error| storage_failure(environment, &error))?;
-        complete(environment).await
+        mark_complete(environment).await
     }
 
     /// Installs projects into the environment of the run that they belong to. What they depend on is there.
@@ -169,16 +174,16 @@ impl Builder {
         &self,
         own: &Path,
         projects: &[(PathBuf, bool)],
-        order: Order<'_>,
+        request: InstallRequest<'_>,
     ) -> Result<(), LaunchFailure> {
-        let attempt = order.attempt;
+        let attempt = request.attempt;
         let work = attempt.work();
         // Where packages come from is also where the tools come from that build a project.
         let options = attempt.folder.join(OPTIONS);
-        fs::write(&options, order.requirements.references.options(&work))
+        fs::write(&options, request.requirements.references.options(&work))
             .map_err(|error| storage_failure(&options, &error))?;
-        let mut install = self.installer(own, &work, order).await?;
-        install.env(SAY_WHERE_FROM, "1");
+        let mut install = self.installer(own, &work, request).await?;
+        install.env(PIP_USE_PEP517, "1");
         install.arg("--no-deps").arg("-r").arg(&options);
         for (project, is_editable) in projects {
             if *is_editable {
@@ -187,7 +192,7 @@ impl Builder {
             install.arg(work.join(project));
         }
         let installed = installers::run(install, &attempt.log()).await?;
-        installed.map_err(|tail| refused("installing the projects of the folder", &tail))
+        installed.map_err(|tail| install_failure("installing the projects of the folder", &tail))
     }
 
     /// What installs into an environment; what it is to install is missing.
@@ -195,35 +200,40 @@ impl Builder {
         &self,
         environment: &Path,
         folder: &Path,
-        order: Order<'_>,
+        request: InstallRequest<'_>,
     ) -> Result<Command, LaunchFailure> {
         let start = |program: &Path| -> Result<Command, LaunchFailure> {
-            let command = install_sandbox::command(order.held, program, folder, environment);
-            let mut command = command.map_err(|error| unheld(&error))?;
-            command.env(orphans::INSTALLS_INTO, environment);
+            let command = install_sandbox::command(request.sandbox, program, folder, environment);
+            let mut command = command.map_err(|error| sandbox_failure(&error))?;
+            command.env(orphans::INSTALL_TARGET_VARIABLE, environment);
             Ok(command)
         };
-        if let Some(uv) = self.uv_for(order.attempt).await {
-            let names_index = order.requirements.references.names_index();
+        if let Some(uv) = self.uv_for(request.attempt).await {
+            let overrides_index = request.requirements.references.overrides_index();
             let settings = self.settings().await;
-            return Ok(uv_installer(start(uv)?, environment, settings, names_index));
+            return Ok(uv_installer(
+                start(uv)?,
+                environment,
+                settings,
+                overrides_index,
+            ));
         }
         let mut pip = start(&environment.join("bin/python"))?;
         pip.args(["-m", "pip", "install", "--disable-pip-version-check"]);
         pip.args(["--no-input", "--progress-bar", "off"]);
-        if order.held.is_some() {
+        if request.sandbox.is_some() {
             // It has another home, and does not find the files of the agent's user.
             pip.envs(pip::variables(self.settings().await));
         }
         if self.uv().await.is_some() {
-            pip.envs(pip::in_place_of_uv(|name| std::env::var(name).ok()));
+            pip.envs(pip::variables_from_uv(|name| std::env::var(name).ok()));
         }
         Ok(pip)
     }
 
     /// What pip is told on this node.
     async fn settings(&self) -> &pip::Settings {
-        let ask = || async {
+        let query = || async {
             if let Ok(python) = self.python().await {
                 let own = self.pip_folder(python).join("bin/python");
                 for python in [&python.program, &own] {
@@ -232,9 +242,9 @@ impl Builder {
                     }
                 }
             }
-            pip::settings_of(std::env::vars())
+            pip::settings_from_env(std::env::vars())
         };
-        self.settings.get_or_init(ask).await
+        self.settings.get_or_init(query).await
     }
 }
 
@@ -246,7 +256,7 @@ fn write_constraints(folder: &Path, constraints: &[String]) -> io::Result<PathBu
     Ok(folder.join(list))
 }
 
-fn unheld(error: &io::Error) -> LaunchFailure {
+fn sandbox_failure(error: &io::Error) -> LaunchFailure {
     LaunchFailure::node(format!(
         "what installs packages cannot be kept from the platform's files: {error}"
     ))
@@ -254,7 +264,7 @@ fn unheld(error: &io::Error) -> LaunchFailure {
 
 /// A list that the installer can read: comments may have any encoding, and installers want UTF-8 there too. Where one has
 /// another, all lists are written without comments to a folder of their own, with links to what else they refer to.
-fn readable(
+fn utf8_requirements(
     list: &Path,
     requirements: &Requirements,
     attempt: &Attempt,
@@ -264,7 +274,7 @@ fn readable(
     let files = &requirements.references.files;
     let rewritten: BTreeMap<_, _> = files
         .iter()
-        .filter_map(|file| Some((file, references::readable(&folder, file)?)))
+        .filter_map(|file| Some((file, references::strip_undecodable_comments(&folder, file)?)))
         .collect();
     let Some(first) = list
         .strip_prefix(&work)
@@ -279,11 +289,11 @@ fn readable(
             fs::remove_dir_all(&lists)?;
         }
         for file in files {
-            let place = lists.join(file);
-            fs::create_dir_all(place.parent().unwrap_or(&lists))?;
+            let target = lists.join(file);
+            fs::create_dir_all(target.parent().unwrap_or(&lists))?;
             match rewritten.get(file) {
-                Some(text) => fs::write(place, text)?,
-                None => symlink(work.join(file), place)?,
+                Some(text) => fs::write(target, text)?,
+                None => symlink(work.join(file), target)?,
             }
         }
         Ok(())
@@ -304,10 +314,10 @@ fn uv_installer(
     mut install: Command,
     environment: &Path,
     settings: &pip::Settings,
-    names_index: bool,
+    overrides_index: bool,
 ) -> Command {
     let is_set = |name: &str| std::env::var_os(name).is_some();
-    let (arguments, variables) = pip::for_uv(settings, names_index, is_set);
+    let (arguments, variables) = pip::for_uv(settings, overrides_index, is_set);
     install.args(["pip", "install", "--python"]);
     install.arg(environment.join("bin/python"));
     install.args(arguments).envs(variables);
@@ -315,7 +325,7 @@ fn uv_installer(
 }
 
 /// Ends what an agent before this one has left at work in an environment: the lock says that nobody else builds here.
-pub(crate) async fn end_leftovers(environment: &Path) -> Result<(), LaunchFailure> {
+pub(crate) async fn kill_stale_installers(environment: &Path) -> Result<(), LaunchFailure> {
     let folder = environment.to_owned();
     blocking(move || orphans::kill_installers(&folder))
         .await
@@ -330,7 +340,7 @@ async fn create(
     attempt: &Attempt,
     log: &Path,
 ) -> Result<(), LaunchFailure> {
-    end_leftovers(environment).await?;
+    kill_stale_installers(environment).await?;
     ignore_missing(fs::remove_dir_all(environment))
         .map_err(|error| storage_failure(environment, &error))?;
     let mut create = Command::new(uv.unwrap_or(&python.program));
@@ -341,15 +351,15 @@ async fn create(
         None => create.args(["-m", "venv"]),
     };
     create.arg(environment);
-    create.env(orphans::INSTALLS_INTO, environment);
+    create.env(orphans::INSTALL_TARGET_VARIABLE, environment);
     // Python looks for its own modules there first: a `logging.py` of the run's folder would take their place.
     create.current_dir(&attempt.folder);
     let Err(tail) = installers::run(create, log).await? else {
         return Ok(());
     };
     // Every node of such a system lacks it, and all of them would be cordoned, one after the other.
-    let lacks = ["ensurepip is not", "No module named ensurepip"];
-    if lacks.iter().any(|words| tail.contains(words)) {
+    let patterns = ["ensurepip is not", "No module named ensurepip"];
+    if patterns.iter().any(|pattern| tail.contains(pattern)) {
         return Err(LaunchFailure::user(
             "this node cannot make virtual environments, for Python's ensurepip is not there: install \
              python3-venv (or uv) on the nodes, or bring your own with --image",
@@ -362,28 +372,28 @@ async fn create(
 }
 
 /// Writes down which projects of the run's folder were installed, and removes them from an environment for all.
-async fn take_projects_out(
+async fn remove_projects(
     python: &Python,
     environment: &Path,
-    order: Order<'_>,
+    request: InstallRequest<'_>,
 ) -> Result<(), LaunchFailure> {
-    let work = order.attempt.work();
+    let work = request.attempt.work();
     let program = environment.join("bin/python");
     // What was installed is loaded when Python starts.
-    let take_out = install_sandbox::command(order.held, &program, &work, environment);
-    let output = take_out
-        .map_err(|error| unheld(&error))?
-        .args(["-I", "-c", TAKE_PROJECTS_OUT])
+    let command = install_sandbox::command(request.sandbox, &program, &work, environment);
+    let output = command
+        .map_err(|error| sandbox_failure(&error))?
+        .args(["-I", "-c", REMOVE_PROJECTS_SCRIPT])
         .args([environment.join(&python.packages), work])
         .stdin(Stdio::null())
         .output()
         .await
         .map_err(|error| storage_failure(environment, &error))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(LaunchFailure::node(format!(
             "cannot tell which projects of the folder were installed: {}",
-            said.trim()
+            stderr.trim()
         )));
     }
     write(environment, PROJECTS, &output.stdout)
@@ -398,13 +408,13 @@ fn write(environment: &Path, name: &str, content: &[u8]) -> io::Result<()> {
 }
 
 /// Says that an environment is whole.
-async fn complete(environment: &Path) -> Result<(), LaunchFailure> {
+async fn mark_complete(environment: &Path) -> Result<(), LaunchFailure> {
     let folder = environment.to_owned();
     let completed = blocking(move || {
-        overlay::share_programs(&folder)?;
+        overlay::wrap_scripts(&folder)?;
         // After a power cut the marker would stand beside files that never reached the disk.
         syncfs(File::open(&folder)?)?;
-        write(&folder, MARKER, b"")
+        write(&folder, COMPLETE_MARKER, b"")
     });
     completed
         .await
@@ -412,8 +422,8 @@ async fn complete(environment: &Path) -> Result<(), LaunchFailure> {
 }
 
 /// Whose fault it is that an installer has failed.
-fn refused(what: &str, tail: &str) -> LaunchFailure {
-    let message = format!("{what} failed: {tail}");
+fn install_failure(action: &str, tail: &str) -> LaunchFailure {
+    let message = format!("{action} failed: {tail}");
     match tail.contains("No space left on device") {
         true => LaunchFailure::node(format!("{message}; the node's disk is full")),
         false => LaunchFailure::user(message),

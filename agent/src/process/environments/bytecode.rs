@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_without_bytecode_are_linked_and_a_deleted_cache_is_restored() {
+    fn links_uncompiled_folders_and_restores_deleted_cache() {
         let root = tempfile::tempdir().unwrap();
         let (environment, cache) = (root.path().join("environment"), root.path().join("cache"));
         let site = environment.join("site");

@@ -1,7 +1,7 @@
 //! What an installer of packages may do. Building a package runs its author's code, and who requires it chooses whose that
 //! is: so it may do no more than the run itself, unless that is the machine's own user's.
 
-use crate::sandbox::{Access, Confinement, FileRules, Means};
+use crate::sandbox::{Access, FileRules, Sandbox, SandboxSupport};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -9,28 +9,28 @@ use tokio::process::Command;
 
 /// To what installers are held that work for a run.
 #[derive(Debug)]
-pub struct Held {
+pub struct InstallSandbox {
     rules: FileRules,
-    means: Means,
+    support: SandboxSupport,
     variables: BTreeMap<String, String>,
 }
 
-impl Held {
+impl InstallSandbox {
     /// By these rules of the run's, with these variables of its own.
     pub(crate) fn new(
         rules: FileRules,
-        means: Means,
+        support: SandboxSupport,
         mut variables: BTreeMap<String, String>,
     ) -> Self {
-        let agents = std::env::vars_os().filter_map(|(name, value)| {
+        let agent_variables = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
-        variables.extend(agents.filter(|(name, _)| leads_to_packages(name)));
+        variables.extend(agent_variables.filter(|(name, _)| is_index_variable(name)));
         // A file that is linked to its cache would be open to its later runs, and to all who share the environment.
         variables.insert("UV_LINK_MODE".to_owned(), "copy".to_owned());
         Self {
             rules,
-            means,
+            support,
             variables,
         }
     }
@@ -38,29 +38,29 @@ impl Held {
 
 /// Whether a variable of the agent's says where packages come from, or how that is reached. Its caches are closed to runs,
 /// which have their own at home.
-fn leads_to_packages(name: &str) -> bool {
-    let begins = ["PIP_", "SSL_", "UV_"];
-    let leads = begins.iter().any(|begin| name.starts_with(begin))
+fn is_index_variable(name: &str) -> bool {
+    let prefixes = ["PIP_", "SSL_", "UV_"];
+    let matches = prefixes.iter().any(|prefix| name.starts_with(prefix))
         || name.to_lowercase().ends_with("_proxy");
-    leads && !name.ends_with("_CACHE_DIR")
+    matches && !name.ends_with("_CACHE_DIR")
 }
 
 /// A program that starts in one folder, and is held to that but for writing to another. Without anything to hold it to it may
 /// do what the agent may.
 pub(crate) fn command(
-    held: Option<&Held>,
+    sandbox: Option<&InstallSandbox>,
     program: &Path,
     folder: &Path,
-    writes_to: &Path,
+    writable: &Path,
 ) -> io::Result<Command> {
     let mut command = Command::new(program);
     command.current_dir(folder);
-    if let Some(held) = held {
-        let mut rules = held.rules.clone();
-        rules.set(writes_to, Access::Open);
-        let confinement = Confinement::of_run(&rules, held.means, folder)?;
-        command.env_clear().envs(&held.variables);
-        confinement.put_on(command.as_std_mut());
+    if let Some(sandbox) = sandbox {
+        let mut rules = sandbox.rules.clone();
+        rules.set(writable, Access::Open);
+        let confinement = Sandbox::for_run(&rules, sandbox.support, folder)?;
+        command.env_clear().envs(&sandbox.variables);
+        confinement.apply_to(command.as_std_mut());
     }
     Ok(command)
 }

@@ -1,6 +1,6 @@
 //! The programs that make environments: the node's Python, and uv where it is there.
 
-use super::Held;
+use super::InstallSandbox;
 use agent_host::processes;
 use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
 use agent_runtime::python::requirements::Requirements;
@@ -12,11 +12,11 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 /// In an environment that is whole.
-pub(crate) const MARKER: &str = "complete";
+pub(crate) const COMPLETE_MARKER: &str = "complete";
 /// How much of the installer's output goes into the message.
 const TAIL_BYTES: u64 = 2048;
 /// What Python says of itself.
-const QUESTION: &str = "\
+const QUERY_SCRIPT: &str = "\
 import json, os, platform, site, sys, sysconfig
 print(json.dumps({
     'program': sys.executable,
@@ -53,10 +53,10 @@ pub(crate) struct Python {
 
 impl Python {
     /// Asks it; the error says how it answered.
-    pub(crate) async fn ask(interpreter: &Path) -> Result<Self, String> {
+    pub(crate) async fn query(interpreter: &Path) -> Result<Self, String> {
         let name = interpreter.display();
         let output = Command::new(interpreter)
-            .args(["-c", QUESTION])
+            .args(["-c", QUERY_SCRIPT])
             .stdin(Stdio::null())
             .output()
             .await
@@ -80,15 +80,15 @@ impl Python {
 
 /// uv, if it is there and works: a shim of a version manager may have nothing behind it.
 pub(crate) async fn uv() -> Option<PathBuf> {
-    let found = find_program(Path::new("uv"))?;
-    let version = Command::new(&found)
+    let program = find_program(Path::new("uv"))?;
+    let version = Command::new(&program)
         .arg("--version")
         .stdin(Stdio::null())
         .output()
         .await;
     version
         .is_ok_and(|output| output.status.success())
-        .then_some(found)
+        .then_some(program)
 }
 
 pub(crate) fn find_program(program: &Path) -> Option<PathBuf> {
@@ -102,9 +102,9 @@ pub(crate) fn find_program(program: &Path) -> Option<PathBuf> {
 }
 
 /// Kills the whole group of an installer that is given up.
-struct Group(Option<rustix::process::Pid>);
+struct ProcessGroupGuard(Option<rustix::process::Pid>);
 
-impl Drop for Group {
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
             let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
@@ -137,8 +137,8 @@ pub(crate) async fn run(
         Ok(child) => child,
         Err(error) => return Ok(Err(error.to_string())),
     };
-    processes::spare_no_more(child.id());
-    let mut group = Group(
+    processes::reset_oom_score(child.id());
+    let mut group = ProcessGroupGuard(
         child
             .id()
             .and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())),
@@ -163,9 +163,9 @@ fn tail(output: &mut File, start: u64) -> String {
 
 /// What is to be installed, and for whom.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Order<'a> {
+pub(crate) struct InstallRequest<'a> {
     pub(crate) attempt: &'a Attempt,
     pub(crate) requirements: &'a Requirements,
     /// To what the installer is held.
-    pub(crate) held: Option<&'a Held>,
+    pub(crate) sandbox: Option<&'a InstallSandbox>,
 }

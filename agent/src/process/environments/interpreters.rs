@@ -10,89 +10,89 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Variables that change what a Python answers begin so.
-const OF_PYTHON: [&str; 2] = ["HOME", "PYTHON"];
+const PYTHON_VARIABLE_PREFIXES: [&str; 2] = ["HOME", "PYTHON"];
 /// Variables by which shims of pyenv and asdf choose a Python begin so.
-const OF_SHIMS: [&str; 3] = ["ASDF_", "PATH", "PYENV_"];
+const SHIM_VARIABLE_PREFIXES: [&str; 3] = ["ASDF_", "PATH", "PYENV_"];
 /// Files that choose a version for the folder they are in and those below.
-const VERSIONS_OF_FOLDERS: [&str; 2] = [".python-version", ".tool-versions"];
+const LOCAL_VERSION_FILES: [&str; 2] = [".python-version", ".tool-versions"];
 /// What else decides in a version manager's own folder: the version for all, and which ones are installed.
-const VERSIONS_OF_ALL: [&str; 3] = ["version", "versions", "installs/python"];
+const GLOBAL_VERSION_FILES: [&str; 3] = ["version", "versions", "installs/python"];
 
 /// Asks each Python once, and again when it may be another.
 #[derive(Debug)]
-pub(crate) struct Pythons {
+pub(crate) struct InterpreterCache {
     folder: PathBuf,
 }
 
 /// An answer, and what it depends on.
 #[derive(Debug, Serialize, Deserialize)]
-struct Answer {
+struct CacheEntry {
     depends_on: String,
     /// The Python that a shim has started.
     program: String,
     python: Python,
 }
 
-impl Pythons {
+impl InterpreterCache {
     /// Keeps answers in this folder.
     pub(crate) fn new(folder: PathBuf) -> Self {
         Self { folder }
     }
 
     /// What a Python says of itself; the error says how it answered.
-    pub(crate) async fn ask(&self, interpreter: &Path) -> Result<Python, String> {
+    pub(crate) async fn query(&self, interpreter: &Path) -> Result<Python, String> {
         let found = find_program(interpreter);
-        let known_by = found.and_then(|found| Some((depends_on(&found)?, found)));
-        let Some((depends_on, found)) = known_by else {
-            return Python::ask(interpreter).await;
+        let key = found.and_then(|found| Some((cache_key(&found)?, found)));
+        let Some((depends_on, found)) = key else {
+            return Python::query(interpreter).await;
         };
         let name = hex::encode(Sha256::digest(found.as_os_str().as_encoded_bytes()));
         let file = self.folder.join(format!("{}.json", &name[..32]));
-        if let Some(python) = kept(&file, &depends_on) {
+        if let Some(python) = read_cached(&file, &depends_on) {
             return Ok(python);
         }
-        let python = Python::ask(interpreter).await?;
-        let answer = Answer {
+        let python = Python::query(interpreter).await?;
+        let entry = CacheEntry {
             depends_on,
-            program: version_of(&python.program),
+            program: file_fingerprint(&python.program),
             python,
         };
         // One that is torn cannot be read, and Python is asked again.
-        let written = serde_json::to_vec(&answer)
+        let written = serde_json::to_vec(&entry)
             .map_err(io::Error::other)
-            .and_then(|answer| {
+            .and_then(|entry| {
                 fs::create_dir_all(&self.folder)?;
-                fs::write(&file, answer)
+                fs::write(&file, entry)
             });
         if let Err(error) = written {
             tracing::warn!(%error, "the next agent has to ask Python again what it is");
         }
-        Ok(answer.python)
+        Ok(entry.python)
     }
 }
 
-fn kept(file: &Path, depends_on: &str) -> Option<Python> {
-    let answer: Answer = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
-    let is_true =
-        answer.depends_on == depends_on && answer.program == version_of(&answer.python.program);
-    is_true.then_some(answer.python)
+fn read_cached(file: &Path, depends_on: &str) -> Option<Python> {
+    let entry: CacheEntry = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+    let is_fresh =
+        entry.depends_on == depends_on && entry.program == file_fingerprint(&entry.python.program);
+    is_fresh.then_some(entry.python)
 }
 
 /// One value for everything that decides what the program at this path answers; none where that is not known, as for a
 /// script of somebody's own.
-fn depends_on(program: &Path) -> Option<String> {
+fn cache_key(program: &Path) -> Option<String> {
     let folder = program.parent()?;
     // The second is there in a virtual environment.
     let mut files = vec![program.to_owned(), folder.with_file_name("pyvenv.cfg")];
-    let mut variables = OF_PYTHON.to_vec();
+    let mut variables = PYTHON_VARIABLE_PREFIXES.to_vec();
     if is_script(program).ok()? {
         let root = folder.parent().filter(|_| folder.ends_with("shims"))?;
-        files.extend(VERSIONS_OF_ALL.map(|name| root.join(name)));
-        let here = std::env::current_dir().ok()?;
+        files.extend(GLOBAL_VERSION_FILES.map(|name| root.join(name)));
+        let current_dir = std::env::current_dir().ok()?;
         let home = std::env::var_os("HOME").map(PathBuf::from);
-        let folders = here.ancestors().chain(home.as_deref());
-        files.extend(folders.flat_map(|folder| VERSIONS_OF_FOLDERS.map(|name| folder.join(name))));
-        variables.extend(OF_SHIMS);
+        let folders = current_dir.ancestors().chain(home.as_deref());
+        files.extend(folders.flat_map(|folder| LOCAL_VERSION_FILES.map(|name| folder.join(name))));
+        variables.extend(SHIM_VARIABLE_PREFIXES);
     } else {
         // Some version managers are one program with many names, and read files of their own.
         let real = program.canonicalize().ok()?;
@@ -100,36 +100,36 @@ fn depends_on(program: &Path) -> Option<String> {
     }
     let mut found: Vec<String> = std::env::vars_os()
         .map(|(name, value)| format!("{}={}", name.display(), value.display()))
-        .filter(|one| variables.iter().any(|begin| one.starts_with(begin)))
+        .filter(|one| variables.iter().any(|prefix| one.starts_with(prefix)))
         .collect();
     found.sort();
-    found.extend(files.iter().map(|file| version_of(file)));
+    found.extend(files.iter().map(|file| file_fingerprint(file)));
     Some(hex::encode(Sha256::digest(found.join("\n"))))
 }
 
 fn is_script(program: &Path) -> io::Result<bool> {
-    let mut begin = [0; 2];
-    File::open(program)?.read_exact(&mut begin)?;
-    Ok(begin == *b"#!")
+    let mut prefix = [0; 2];
+    File::open(program)?.read_exact(&mut prefix)?;
+    Ok(prefix == *b"#!")
 }
 
 /// Tells a file from another that takes its place.
-fn version_of(file: &Path) -> String {
-    let about = file
+fn file_fingerprint(file: &Path) -> String {
+    let metadata = file
         .canonicalize()
         .and_then(|real| Ok((fs::metadata(&real)?, real)));
-    let Ok((about, real)) = about else {
+    let Ok((metadata, real)) = metadata else {
         return format!("{} is not there", file.display());
     };
     // The last moves with every change, also where an installer sets the time of modification back.
     let times = [
-        about.mtime(),
-        about.mtime_nsec(),
-        about.ctime(),
-        about.ctime_nsec(),
+        metadata.mtime(),
+        metadata.mtime_nsec(),
+        metadata.ctime(),
+        metadata.ctime_nsec(),
     ];
     let (file, real) = (file.display(), real.display());
-    format!("{file} {real} {} {times:?}", about.size())
+    format!("{file} {real} {} {times:?}", metadata.size())
 }
 
 #[cfg(test)]
@@ -138,7 +138,7 @@ mod tests {
     use std::process::Command;
 
     /// A program that starts Python, and notes that it was asked to.
-    fn wrapper(program: &Path, asked: &Path) {
+    fn wrapper(program: &Path, call_log: &Path) {
         fs::create_dir_all(program.parent().unwrap()).unwrap();
         // Written by another process: a test beside this one could hold a file of ours open when it is to be started.
         let written = Command::new("sh")
@@ -146,38 +146,45 @@ mod tests {
             .arg(program)
             .arg(format!(
                 "#!/bin/sh\necho >> '{}'\nexec python3 \"$@\"",
-                asked.display()
+                call_log.display()
             ))
             .status();
         assert!(written.unwrap().success());
     }
 
     #[tokio::test]
-    async fn a_python_is_asked_again_only_when_it_may_be_another() {
-        let place = tempfile::tempdir().unwrap();
-        let root = place.path();
+    async fn interpreter_is_queried_again_only_after_change() {
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
         let (shim, own) = (root.join("shims/python3"), root.join("bin/python3"));
-        let asked = root.join("asked");
-        wrapper(&shim, &asked);
-        wrapper(&own, &asked);
-        let answers = root.join("answers");
-        let ask = async |program: &Path| {
-            let before = fs::read(&asked).unwrap_or_default().len();
+        let call_log = root.join("asked");
+        wrapper(&shim, &call_log);
+        wrapper(&own, &call_log);
+        let cache = root.join("answers");
+        let query = async |program: &Path| {
+            let before = fs::read(&call_log).unwrap_or_default().len();
             // As the next agent does.
-            let python = Pythons::new(answers.clone()).ask(program).await.unwrap();
+            let python = InterpreterCache::new(cache.clone())
+                .query(program)
+                .await
+                .unwrap();
             assert!(python.program.is_file());
-            fs::read(&asked).unwrap().len() - before
+            fs::read(&call_log).unwrap().len() - before
         };
-        assert_eq!([ask(&shim).await, ask(&shim).await], [1, 0]);
+        assert_eq!([query(&shim).await, query(&shim).await], [1, 0]);
         fs::write(root.join("version"), "3.12").unwrap();
-        assert_eq!([ask(&shim).await, ask(&shim).await], [1, 0], "chosen anew");
-        wrapper(&shim, &asked);
-        assert_eq!([ask(&shim).await, ask(&shim).await], [1, 0], "upgraded");
-        for answer in fs::read_dir(&answers).unwrap() {
-            fs::write(answer.unwrap().path(), "{\"depends_on\":").unwrap();
+        assert_eq!(
+            [query(&shim).await, query(&shim).await],
+            [1, 0],
+            "chosen anew"
+        );
+        wrapper(&shim, &call_log);
+        assert_eq!([query(&shim).await, query(&shim).await], [1, 0], "upgraded");
+        for entry in fs::read_dir(&cache).unwrap() {
+            fs::write(entry.unwrap().path(), "{\"depends_on\":").unwrap();
         }
-        assert_eq!([ask(&shim).await, ask(&shim).await], [1, 0], "damaged");
+        assert_eq!([query(&shim).await, query(&shim).await], [1, 0], "damaged");
         // Nobody knows what a script of somebody's own looks at.
-        assert_eq!([ask(&own).await, ask(&own).await], [1, 1]);
+        assert_eq!([query(&own).await, query(&own).await], [1, 1]);
     }
 }

@@ -13,7 +13,7 @@ mod overlay;
 mod pip;
 mod reuse;
 
-pub use install_sandbox::Held;
+pub use install_sandbox::InstallSandbox;
 pub use overlay::Environment;
 
 use agent_host::beneath;
@@ -24,14 +24,14 @@ use agent_runtime::Progress;
 use agent_runtime::attempt::exit::read_exit;
 use agent_runtime::attempt::{Attempt, LaunchFailure, storage_failure};
 use agent_runtime::python::indexes::{self, Indexes};
-use agent_runtime::python::install_locks::Turns;
-use agent_runtime::python::packages::Installed;
-use agent_runtime::python::references::{self, OfProjects};
+use agent_runtime::python::install_locks::InstallLocks;
+use agent_runtime::python::packages::InstalledPackages;
+use agent_runtime::python::references::{self, ProjectScope};
 use agent_runtime::python::requirements::{self, Requirements};
-use build::Builder;
-use installers::{MARKER, Order, Python, find_program};
-use interpreters::Pythons;
-use overlay::Shared;
+use build::EnvironmentBuilder;
+use installers::{COMPLETE_MARKER, InstallRequest, Python, find_program};
+use interpreters::InterpreterCache;
+use overlay::BaseLayer;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -44,14 +44,14 @@ use tokio::sync::OnceCell;
 
 /// In an attempt's folder: the environment that it lives in. It stands until the attempt has ended, also
 /// when the agent that wrote it is long gone.
-const HELD: &str = "environment";
+const PIN_FILE: &str = "environment";
 /// Files of the locks on environments: who builds or removes one holds it alone, who takes one into use
 /// beside others.
 const LOCKS: &str = "locks";
 /// How often a lock that another process holds is asked for.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// An environment on its way out, beside those that are there.
-const EVICTED: &str = "evicted-";
+const EVICTED_PREFIX: &str = "evicted-";
 /// The folder of environments with pip alone, one for each Python.
 const PIP: &str = "pip";
 /// The folder of programs that the node's own Python has.
@@ -65,18 +65,18 @@ pub struct Environments {
     folder: PathBuf,
     programs: PathBuf,
     limit: usize,
-    builder: Builder,
+    builder: EnvironmentBuilder,
     /// What runs without requirements have beneath their own environment.
-    node: OnceCell<Shared>,
-    pip: OnceCell<Shared>,
-    turns: Turns,
+    node: OnceCell<BaseLayer>,
+    pip: OnceCell<BaseLayer>,
+    install_locks: InstallLocks,
 }
 
 /// The right to one environment, also among processes: two `platform run --dev` share a cache. It ends
 /// with the process that holds it; an installer does not inherit it.
 #[derive(Debug)]
-struct Lock {
-    _held: FileLock,
+struct EnvironmentLock {
+    _lock: FileLock,
 }
 
 /// [`FileLock::try_shared`] or [`FileLock::try_exclusive`].
@@ -90,7 +90,11 @@ impl Environments {
         fs::create_dir_all(folder.join(LOCKS))?;
         // What an agent before us had no time to remove.
         for entry in fs::read_dir(&folder)?.flatten() {
-            if entry.file_name().to_string_lossy().starts_with(EVICTED) {
+            if entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(EVICTED_PREFIX)
+            {
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
@@ -100,17 +104,17 @@ impl Environments {
             std::os::unix::fs::symlink(path, link)?;
         }
         Ok(Self {
-            builder: Builder::new(
+            builder: EnvironmentBuilder::new(
                 interpreter,
                 folder.join(PIP),
-                Pythons::new(folder.join(PYTHONS)),
+                InterpreterCache::new(folder.join(PYTHONS)),
             ),
             folder,
             programs,
             limit,
             node: OnceCell::new(),
             pip: OnceCell::new(),
-            turns: Turns::default(),
+            install_locks: InstallLocks::default(),
         })
     }
 
@@ -124,16 +128,18 @@ impl Environments {
     pub async fn ensure(
         &self,
         attempt: &Attempt,
-        held: Option<&Held>,
+        sandbox: Option<&InstallSandbox>,
         progress: &Progress,
     ) -> Result<Option<Environment>, LaunchFailure> {
-        let own = Environment::place(&attempt.folder);
+        let own = Environment::path_for(&attempt.folder);
         let indexes = &attempt.assignment.workload.package_indexes;
-        let Some(requirements) = Requirements::of(attempt)? else {
+        let Some(requirements) = Requirements::load(attempt)? else {
             let Some((python, shared)) = self.node().await else {
                 return Ok(None);
             };
-            return make(own, python, shared.clone(), indexes).await.map(Some);
+            return create_overlay(own, python, shared.clone(), indexes)
+                .await
+                .map(Some);
         };
         let python = self.builder.python().await.map_err(|error| {
             LaunchFailure::node(format!("requirements need Python, and {error}"))
@@ -141,32 +147,36 @@ impl Environments {
         let pip = match self.builder.uv_for(attempt).await {
             // It leaves pip out of what it makes.
             Some(_) => self.pip(python, attempt, progress).await,
-            None => Shared::default(),
+            None => BaseLayer::default(),
         };
-        let order = Order {
+        let request = InstallRequest {
             attempt,
             requirements: &requirements,
-            held,
+            sandbox,
         };
-        let environment = match self.original(python, order).await? {
+        let environment = match self.original(python, request).await? {
             Some(environment) => environment,
-            None => self.shared(python, order, progress).await?,
+            None => self.shared(python, request, progress).await?,
         };
-        let cache = bytecode::cache(&self.folder, &attempt.assignment.workload, held.is_some());
+        let cache = bytecode::cache(
+            &self.folder,
+            &attempt.assignment.workload,
+            sandbox.is_some(),
+        );
         let (folder, packages) = (environment.clone(), python.packages.clone());
         if let Err(error) = blocking(move || bytecode::link(&folder, &packages, &cache)).await {
             tracing::warn!(run = %attempt.key(), %error, "cannot set up the bytecode cache");
         }
-        let shared = Shared::environment(&environment, python).over(pip);
+        let shared = BaseLayer::environment(&environment, python).with_fallback(pip);
         if own.exists() {
-            build::end_leftovers(&own).await?;
+            build::kill_stale_installers(&own).await?;
         }
-        let own = make(own, python, shared, indexes).await?;
+        let own = create_overlay(own, python, shared, indexes).await?;
         let projects = build::projects(&environment);
         if !projects.is_empty() {
             progress.report("installing the projects of the folder");
             self.builder
-                .install_projects(own.folder(), &projects, order)
+                .install_projects(own.folder(), &projects, request)
                 .await?;
         }
         Ok(Some(own))
@@ -177,26 +187,26 @@ impl Environments {
         self.node().await;
     }
 
-    async fn node(&self) -> Option<(&Python, &Shared)> {
+    async fn node(&self) -> Option<(&Python, &BaseLayer)> {
         let python = self.builder.python().await.ok()?;
-        let look = || async {
+        let inspect = || async {
             // On some machines `python` is another one.
             let named = find_program(Path::new("python"));
             let is_same = match named {
                 Some(named) => self
                     .builder
-                    .pythons
-                    .ask(&named)
+                    .interpreters
+                    .query(&named)
                     .await
                     .is_ok_and(|other| other.prefix == python.prefix),
                 None => true,
             };
-            let (of, folder) = (python.clone(), self.folder.join(NODE));
-            let shared = blocking(move || Shared::node(&of, is_same, &folder)).await;
+            let (interpreter, folder) = (python.clone(), self.folder.join(NODE));
+            let shared = blocking(move || BaseLayer::node(&interpreter, is_same, &folder)).await;
             shared
                 .inspect_err(|error| tracing::warn!(%error, "runs install into the node's Python"))
         };
-        let shared = self.node.get_or_try_init(look).await.ok()?;
+        let shared = self.node.get_or_try_init(inspect).await.ok()?;
         Some((python, shared))
     }
 
@@ -204,26 +214,26 @@ impl Environments {
     async fn original(
         &self,
         python: &Python,
-        order: Order<'_>,
+        request: InstallRequest<'_>,
     ) -> Result<Option<PathBuf>, LaunchFailure> {
-        let Some(requirements) = &order.requirements.unconstrained() else {
+        let Some(requirements) = &request.requirements.unconstrained() else {
             return Ok(None);
         };
         let key = key(
             python,
-            Order {
+            InstallRequest {
                 requirements,
-                ..order
+                ..request
             },
         )?;
         let environment = self.folder.join(&key[..32]);
-        if !self.take_if_free(&environment, order.attempt)? {
+        if !self.try_pin(&environment, request.attempt)? {
             return Ok(None);
         }
         let sites = [environment.join(&python.packages)];
-        let installed = blocking(move || Ok(Installed::read(&sites))).await;
+        let installed = blocking(move || Ok(InstalledPackages::read(&sites))).await;
         let fits =
-            installed.is_ok_and(|installed| installed.satisfies(&order.requirements.constraints));
+            installed.is_ok_and(|installed| installed.satisfies(&request.requirements.constraints));
         Ok(fits.then_some(environment))
     }
 
@@ -231,33 +241,33 @@ impl Environments {
     async fn shared(
         &self,
         python: &Python,
-        order: Order<'_>,
+        request: InstallRequest<'_>,
         progress: &Progress,
     ) -> Result<PathBuf, LaunchFailure> {
-        let attempt = order.attempt;
-        let key = key(python, order)?;
+        let attempt = request.attempt;
+        let key = key(python, request)?;
         let environment = self.folder.join(&key[..32]);
-        if self.take_if_free(&environment, attempt)? {
+        if self.try_pin(&environment, attempt)? {
             return Ok(environment);
         }
-        let turn = self.turns.take(&key, progress).await;
-        if self.take_if_free(&environment, attempt)? {
+        let guard = self.install_locks.acquire(&key, progress).await;
+        if self.try_pin(&environment, attempt)? {
             return Ok(environment);
         }
         let lock = self.lock(&environment, progress).await?;
-        if lock.take(&environment, attempt)? {
+        if lock.pin_if_complete(&environment, attempt)? {
             return Ok(environment);
         }
         progress.report("installing requirements");
         self.remove_derived(&environment);
-        let built = self.builder.build(python, &environment, order).await;
-        drop(turn);
+        let built = self.builder.build(python, &environment, request).await;
+        drop(guard);
         built?;
         // Held before anything is chosen to go, so that this one is not.
-        let taken = lock.take(&environment, attempt)?;
+        let pinned = lock.pin_if_complete(&environment, attempt)?;
         drop(lock);
         self.evict(&attempt.folder);
-        if taken {
+        if pinned {
             Ok(environment)
         } else {
             Err(LaunchFailure::node(format!(
@@ -268,22 +278,24 @@ impl Environments {
     }
 
     /// pip, for environments without one. A run that never calls it does without.
-    async fn pip(&self, python: &Python, attempt: &Attempt, progress: &Progress) -> Shared {
+    async fn pip(&self, python: &Python, attempt: &Attempt, progress: &Progress) -> BaseLayer {
         let built = async {
             let folder = self.builder.pip_folder(python);
             let _lock = self.lock(&folder, progress).await?;
-            if !folder.join(MARKER).exists() {
-                self.builder.make_pip(python, &folder, attempt).await?;
+            if !folder.join(COMPLETE_MARKER).exists() {
+                self.builder
+                    .build_pip_environment(python, &folder, attempt)
+                    .await?;
             }
-            Ok::<_, LaunchFailure>(Shared::environment(&folder, python))
+            Ok::<_, LaunchFailure>(BaseLayer::environment(&folder, python))
         };
-        let made = self.pip.get_or_init(|| async {
+        let created = self.pip.get_or_init(|| async {
             built.await.unwrap_or_else(|failure| {
                 tracing::warn!(%failure, "runs have no pip in their environments");
-                Shared::default()
+                BaseLayer::default()
             })
         });
-        made.await.clone()
+        created.await.clone()
     }
 
     fn lock_path(&self, environment: &Path) -> PathBuf {
@@ -292,29 +304,33 @@ impl Environments {
     }
 
     /// Takes it if it is complete. One that another builds or removes just now is not.
-    fn take_if_free(&self, environment: &Path, attempt: &Attempt) -> Result<bool, LaunchFailure> {
+    fn try_pin(&self, environment: &Path, attempt: &Attempt) -> Result<bool, LaunchFailure> {
         let path = self.lock_path(environment);
-        match Lock::try_open(&path, FileLock::try_shared) {
-            Ok(Some(lock)) => lock.take(environment, attempt),
+        match EnvironmentLock::try_open(&path, FileLock::try_shared) {
+            Ok(Some(lock)) => lock.pin_if_complete(environment, attempt),
             Ok(None) => Ok(false),
             Err(error) => Err(storage_failure(&path, &error)),
         }
     }
 
     /// Waits for the right to build it.
-    async fn lock(&self, environment: &Path, progress: &Progress) -> Result<Lock, LaunchFailure> {
+    async fn lock(
+        &self,
+        environment: &Path,
+        progress: &Progress,
+    ) -> Result<EnvironmentLock, LaunchFailure> {
         let path = self.lock_path(environment);
-        let mut told = false;
+        let mut reported = false;
         loop {
-            let lock = Lock::try_open(&path, FileLock::try_exclusive)
+            let lock = EnvironmentLock::try_open(&path, FileLock::try_exclusive)
                 .map_err(|error| storage_failure(&path, &error))?;
             if let Some(lock) = lock {
                 return Ok(lock);
             }
-            if !std::mem::replace(&mut told, true) {
+            if !std::mem::replace(&mut reported, true) {
                 progress.report("waiting for another run to install the same requirements");
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(LOCK_RETRY_INTERVAL).await;
         }
     }
 
@@ -323,15 +339,15 @@ impl Environments {
         let (Some(attempts), Ok(entries)) = (attempt.parent(), fs::read_dir(&self.folder)) else {
             return;
         };
-        let mut kept: Vec<(SystemTime, PathBuf)> = entries
+        let mut cached: Vec<(SystemTime, PathBuf)> = entries
             .flatten()
-            .filter_map(|entry| Some((used(&entry.path())?, entry.path())))
+            .filter_map(|entry| Some((last_used(&entry.path())?, entry.path())))
             .collect();
-        kept.sort();
-        let surplus = kept.len().saturating_sub(self.limit);
-        for (_, path) in kept.into_iter().take(surplus) {
-            if let Some(away) = self.put_away(&path, attempts) {
-                let _ = fs::remove_dir_all(away);
+        cached.sort();
+        let surplus = cached.len().saturating_sub(self.limit);
+        for (_, path) in cached.into_iter().take(surplus) {
+            if let Some(trash) = self.move_to_trash(&path, attempts) {
+                let _ = fs::remove_dir_all(trash);
             }
         }
     }
@@ -339,23 +355,23 @@ impl Environments {
     /// Moves an environment out of the way of those who look for it, if it may go. One that a live
     /// attempt holds stays, however long ago it was taken into use; so does one used within a day, which
     /// is likely to be wanted again. Both are looked at under the lock: nobody takes it in between.
-    fn put_away(&self, path: &Path, attempts: &Path) -> Option<PathBuf> {
-        let lock = Lock::try_open(&self.lock_path(path), FileLock::try_exclusive);
+    fn move_to_trash(&self, path: &Path, attempts: &Path) -> Option<PathBuf> {
+        let lock = EnvironmentLock::try_open(&self.lock_path(path), FileLock::try_exclusive);
         let _lock = lock.ok()??;
         let day = Duration::from_secs(24 * 3600);
-        let old = used(path)?.elapsed().is_ok_and(|age| age > day);
+        let old = last_used(path)?.elapsed().is_ok_and(|age| age > day);
         // Who cannot tell what is held removes nothing.
-        if !old || held(attempts).ok()?.contains(path) {
+        if !old || pinned_environments(attempts).ok()?.contains(path) {
             return None;
         }
         // The marker first: half an environment must not look whole. Moved, so that one built anew
         // meanwhile is not what is removed.
-        let _ = fs::remove_file(path.join(MARKER));
+        let _ = fs::remove_file(path.join(COMPLETE_MARKER));
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let away = path.with_file_name(format!("{EVICTED}{name}"));
-        fs::rename(path, &away).ok()?;
+        let trash = path.with_file_name(format!("{EVICTED_PREFIX}{name}"));
+        fs::rename(path, &trash).ok()?;
         self.remove_derived(path);
-        Some(away)
+        Some(trash)
     }
 
     /// Removes what is stored about an environment outside its folder. The caller holds its lock.
@@ -374,7 +390,7 @@ impl Environments {
     }
 }
 
-impl Lock {
+impl EnvironmentLock {
     /// The lock, unless another holds one that it cannot stand beside.
     fn try_open(path: &Path, try_lock: TryLock) -> io::Result<Option<Self>> {
         let file = OpenOptions::new()
@@ -382,21 +398,25 @@ impl Lock {
             .truncate(false)
             .write(true)
             .open(path)?;
-        Ok(try_lock(&file)?.map(|held| Self { _held: held }))
+        Ok(try_lock(&file)?.map(|held| Self { _lock: held }))
     }
 
     /// Whether the environment is complete; then the attempt holds it from now on, and it counts as used.
-    fn take(&self, environment: &Path, attempt: &Attempt) -> Result<bool, LaunchFailure> {
+    fn pin_if_complete(
+        &self,
+        environment: &Path,
+        attempt: &Attempt,
+    ) -> Result<bool, LaunchFailure> {
         let marker = OpenOptions::new()
             .write(true)
-            .open(environment.join(MARKER));
+            .open(environment.join(COMPLETE_MARKER));
         let Ok(marker) = marker else {
             return Ok(false);
         };
         let _ = marker.set_modified(SystemTime::now());
         replace(
             &attempt.folder,
-            HELD,
+            PIN_FILE,
             environment.as_os_str().as_encoded_bytes(),
         )
         .map_err(|error| storage_failure(&attempt.folder, &error))?;
@@ -405,16 +425,16 @@ impl Lock {
 }
 
 /// Names the environment that a run shares: whatever would make another one changes it.
-fn key(python: &Python, order: Order<'_>) -> Result<String, LaunchFailure> {
-    let Order {
+fn key(python: &Python, request: InstallRequest<'_>) -> Result<String, LaunchFailure> {
+    let InstallRequest {
         attempt,
         requirements,
-        held,
-    } = order;
+        sandbox: held,
+    } = request;
     let references = &requirements.references;
     let folder = requirements::folder(attempt)?;
     let paths = references
-        .paths(&folder, OfProjects::Dependencies)
+        .paths(&folder, ProjectScope::Dependencies)
         .map_err(|error| storage_failure(&attempt.work(), &error))?;
     let mut parts = vec![
         requirements.extras.join(" ").into_bytes(),
@@ -443,9 +463,9 @@ fn key(python: &Python, order: Order<'_>) -> Result<String, LaunchFailure> {
     parts.extend(hook.map(|(_, content)| content.into_bytes()));
     parts.extend(
         references
-            .outside
+            .external
             .iter()
-            .map(|path| of_machine(path, attempt)),
+            .map(|path| external_fingerprint(path, attempt)),
     );
     let mut hasher = Sha256::new();
     for part in parts {
@@ -456,7 +476,7 @@ fn key(python: &Python, order: Order<'_>) -> Result<String, LaunchFailure> {
 }
 
 /// What is known of a file outside the run's folder. A whole folder may change in any part: nobody shares that.
-fn of_machine(path: &str, attempt: &Attempt) -> Vec<u8> {
+fn external_fingerprint(path: &str, attempt: &Attempt) -> Vec<u8> {
     let path = path.strip_prefix("file://").unwrap_or(path);
     let file = fs::metadata(path).ok().filter(fs::Metadata::is_file);
     match file.and_then(|file| Some((file.len(), file.modified().ok()?))) {
@@ -466,38 +486,43 @@ fn of_machine(path: &str, attempt: &Attempt) -> Vec<u8> {
 }
 
 /// The environment of one run.
-async fn make(
+async fn create_overlay(
     folder: PathBuf,
     python: &Python,
-    shared: Shared,
+    shared: BaseLayer,
     indexes: &Indexes,
 ) -> Result<Environment, LaunchFailure> {
-    let (place, python, indexes) = (folder.clone(), python.clone(), indexes.clone());
-    let made = blocking(move || {
-        let packages = place.join(&python.packages);
-        let made = Environment::make(place, &python, shared)?;
+    let (path, python, indexes) = (folder.clone(), python.clone(), indexes.clone());
+    let created = blocking(move || {
+        let packages = path.join(&python.packages);
+        let created = Environment::create(path, &python, shared)?;
         indexes::bind(&packages, &indexes)?;
-        Ok(made)
+        Ok(created)
     });
-    made.await.map_err(|error| storage_failure(&folder, &error))
+    created
+        .await
+        .map_err(|error| storage_failure(&folder, &error))
 }
 
 /// When an environment was last taken into use; none when it is not complete.
-fn used(environment: &Path) -> Option<SystemTime> {
-    fs::metadata(environment.join(MARKER)).ok()?.modified().ok()
+fn last_used(environment: &Path) -> Option<SystemTime> {
+    fs::metadata(environment.join(COMPLETE_MARKER))
+        .ok()?
+        .modified()
+        .ok()
 }
 
 /// The environments that attempts in this folder hold: those whose end is not on the disk.
-fn held(attempts: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    let mut held = BTreeSet::new();
+fn pinned_environments(attempts: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let mut pinned = BTreeSet::new();
     for entry in fs::read_dir(attempts)? {
         let folder = entry?.path();
         if read_exit(&folder).is_some() {
             continue;
         }
-        match fs::read(folder.join(HELD)) {
+        match fs::read(folder.join(PIN_FILE)) {
             Ok(path) => {
-                held.insert(PathBuf::from(OsString::from_vec(path)));
+                pinned.insert(PathBuf::from(OsString::from_vec(path)));
             }
             // It needs none, or its folder is going just now.
             Err(error)
@@ -508,7 +533,7 @@ fn held(attempts: &Path) -> io::Result<BTreeSet<PathBuf>> {
             Err(error) => return Err(error),
         }
     }
-    Ok(held)
+    Ok(pinned)
 }
 
 #[cfg(test)]

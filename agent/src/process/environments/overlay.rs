@@ -5,7 +5,7 @@
 
 use super::installers::Python;
 use agent_host::disk::ignore_missing;
-use agent_runtime::python::packages::Installed;
+use agent_runtime::python::packages::InstalledPackages;
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt as _};
 use sha2::{Digest, Sha256};
@@ -23,9 +23,9 @@ const SHARED_PACKAGES: &str = "zzz-shared.pth";
 /// In a shared environment: its programs, as runs start them.
 const PROGRAMS: &str = "programs";
 /// Names a run's own Python to the programs of packages that it shares.
-const OWN_PYTHON: &str = "PLATFORM_PYTHON";
+const RUN_PYTHON_VARIABLE: &str = "PLATFORM_PYTHON";
 /// No program that starts Python packages is larger.
-const LARGEST_SCRIPT_BYTES: u64 = 64 << 10;
+const MAX_SCRIPT_BYTES: u64 = 64 << 10;
 
 /// The virtual environment of a run.
 #[derive(Debug, Clone)]
@@ -41,27 +41,27 @@ pub struct Environment {
 
 /// What is beneath the environment of a run.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Shared {
+pub(crate) struct BaseLayer {
     /// Folders of packages; the first that has one counts.
     sites: Vec<PathBuf>,
     /// Folders of their programs.
     programs: Vec<PathBuf>,
     /// Whether this is what the node's Python sees by itself.
-    is_of_node: bool,
+    uses_system_packages: bool,
     /// Whether it was built from requirements.
     is_built: bool,
     /// Whether `python` is this Python, and not only `python3`.
-    is_python: bool,
+    provides_python: bool,
 }
 
 impl Environment {
     /// Where that of an attempt is.
-    pub(crate) fn place(attempt: &Path) -> PathBuf {
+    pub(crate) fn path_for(attempt: &Path) -> PathBuf {
         attempt.join(FOLDER)
     }
 
     /// Makes it in this folder, in place of what is there.
-    pub(crate) fn make(folder: PathBuf, python: &Python, shared: Shared) -> io::Result<Self> {
+    pub(crate) fn create(folder: PathBuf, python: &Python, shared: BaseLayer) -> io::Result<Self> {
         ignore_missing(fs::remove_dir_all(&folder))?;
         let programs = folder.join("bin");
         let packages = folder.join(&python.packages);
@@ -73,12 +73,12 @@ impl Environment {
         let settings = format!(
             "home = {}\ninclude-system-site-packages = {}\nversion = {}\n",
             home.display(),
-            shared.is_of_node,
+            shared.uses_system_packages,
             python.version
         );
         fs::write(folder.join("pyvenv.cfg"), settings)?;
         let sites = shared.sites.iter().map(|site| {
-            let site = literal(&site.to_string_lossy());
+            let site = python_literal(&site.to_string_lossy());
             format!("import site; site.addsitedir({site})\n")
         });
         fs::write(packages.join(SHARED_PACKAGES), sites.collect::<String>())?;
@@ -89,7 +89,7 @@ impl Environment {
             "python3",
             programs.join(format!("python{}", short.join("."))),
         )?;
-        if shared.is_python {
+        if shared.provides_python {
             symlink("python3", programs.join("python"))?;
         }
         Ok(Self {
@@ -106,8 +106,8 @@ impl Environment {
     }
 
     /// Reads its package versions.
-    pub(crate) fn installed(&self) -> Installed {
-        let mut installed = Installed::read(&self.sites);
+    pub(crate) fn installed(&self) -> InstalledPackages {
+        let mut installed = InstalledPackages::read(&self.sites);
         // The node's own packages may come from apt or conda, and no index need have them.
         if !self.is_built {
             installed.pins.clear();
@@ -129,32 +129,34 @@ impl Environment {
         let path: Vec<String> = folders.chain([path]).collect();
         variables.insert("PATH".to_owned(), path.join(":"));
         let python = own.join("python3").display().to_string();
-        variables.insert(OWN_PYTHON.to_owned(), python);
+        variables.insert(RUN_PYTHON_VARIABLE.to_owned(), python);
         let folder = self.folder.display().to_string();
         variables.insert("VIRTUAL_ENV".to_owned(), folder);
         variables.remove("PYTHONHOME");
     }
 }
 
-impl Shared {
+impl BaseLayer {
     /// An environment that was made for many, and whose programs have been shared.
     pub(crate) fn environment(folder: &Path, python: &Python) -> Self {
         Self {
             sites: vec![folder.join(&python.packages)],
             programs: vec![folder.join(PROGRAMS), folder.join("bin")],
-            is_of_node: false,
+            uses_system_packages: false,
             is_built: true,
-            is_python: true,
+            provides_python: true,
         }
     }
 
     /// All that a Python of the node has itself. Its programs are shared in a folder beneath this one.
-    pub(crate) fn node(python: &Python, is_python: bool, folder: &Path) -> io::Result<Self> {
+    pub(crate) fn node(python: &Python, provides_python: bool, folder: &Path) -> io::Result<Self> {
         let folders = [&python.program, &python.base].map(|program| program.parent());
         let folders: Vec<&Path> = folders.into_iter().flatten().collect();
         let mut found = BTreeMap::new();
         for folder in &python.scripts {
-            for (name, script) in scripts(folder, &folders, &python.program).unwrap_or_default() {
+            for (name, script) in
+                rewrite_scripts(folder, &folders, &python.program).unwrap_or_default()
+            {
                 found.entry(name).or_insert(script);
             }
         }
@@ -177,14 +179,14 @@ impl Shared {
         Ok(Self {
             sites: python.sites.clone(),
             programs: vec![programs],
-            is_of_node: !python.is_virtual,
+            uses_system_packages: !python.is_virtual,
             is_built: false,
-            is_python,
+            provides_python,
         })
     }
 
     /// With what another has in addition.
-    pub(crate) fn over(mut self, other: Self) -> Self {
+    pub(crate) fn with_fallback(mut self, other: Self) -> Self {
         self.sites.extend(other.sites);
         self.programs.extend(other.programs);
         self
@@ -192,22 +194,22 @@ impl Shared {
 }
 
 /// Has the programs of an environment run by the Python of whoever starts them.
-pub(crate) fn share_programs(environment: &Path) -> io::Result<()> {
+pub(crate) fn wrap_scripts(environment: &Path) -> io::Result<()> {
     let bin = environment.join("bin");
-    let found = scripts(&bin, &[&bin], &bin.join("python"))?;
+    let found = rewrite_scripts(&bin, &[&bin], &bin.join("python"))?;
     write(environment, PROGRAMS, &found)
 }
 
 /// Writes them to a new folder within another. What was installed there may have laid links.
-fn write(within: &Path, name: &str, scripts: &BTreeMap<OsString, Vec<u8>>) -> io::Result<()> {
-    fs::create_dir_all(within)?;
-    let within = Dir::open_ambient_dir(within, ambient_authority())?;
-    if within.symlink_metadata(name).is_ok() {
-        let removed = within.remove_file(name);
-        removed.or_else(|_| within.remove_dir_all(name))?;
+fn write(parent: &Path, name: &str, scripts: &BTreeMap<OsString, Vec<u8>>) -> io::Result<()> {
+    fs::create_dir_all(parent)?;
+    let parent = Dir::open_ambient_dir(parent, ambient_authority())?;
+    if parent.symlink_metadata(name).is_ok() {
+        let removed = parent.remove_file(name);
+        removed.or_else(|_| parent.remove_dir_all(name))?;
     }
-    within.create_dir(name)?;
-    let folder = within.open_dir(name)?;
+    parent.create_dir(name)?;
+    let folder = parent.open_dir(name)?;
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(0o755);
     for (name, text) in scripts {
@@ -217,31 +219,33 @@ fn write(within: &Path, name: &str, scripts: &BTreeMap<OsString, Vec<u8>>) -> io
 }
 
 /// A text as Python reads it, in ASCII: the encoding of a `.pth` file differs between versions.
-fn literal(text: &str) -> String {
-    let escaped = text.chars().map(|letter| match letter {
-        ' '..='~' if !"'\\".contains(letter) => letter.to_string(),
-        _ => format!("\\U{:08x}", u32::from(letter)),
+fn python_literal(text: &str) -> String {
+    let escaped = text.chars().map(|character| match character {
+        ' '..='~' if !"'\\".contains(character) => character.to_string(),
+        _ => format!("\\U{:08x}", u32::from(character)),
     });
     format!("'{}'", escaped.collect::<String>())
 }
 
 /// The scripts of a folder that are run by a Python in one of `interpreters`, changed to be run by that of a run, and by
 /// `otherwise` outside of one.
-fn scripts(
+fn rewrite_scripts(
     folder: &Path,
     interpreters: &[&Path],
-    otherwise: &Path,
+    fallback: &Path,
 ) -> io::Result<BTreeMap<OsString, Vec<u8>>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         let is_small = fs::metadata(&path)
-            .is_ok_and(|about| about.is_file() && about.len() <= LARGEST_SCRIPT_BYTES);
+            .is_ok_and(|metadata| metadata.is_file() && metadata.len() <= MAX_SCRIPT_BYTES);
         let text = is_small.then(|| fs::read(&path).ok()).flatten();
-        let script = text.as_ref().and_then(|text| script(text, interpreters));
+        let script = text
+            .as_ref()
+            .and_then(|text| parse_shebang(text, interpreters));
         if let (Some((options, body)), Some(name)) = (script, path.file_name()) {
-            let begin = first_lines(options, otherwise);
-            found.insert(name.to_owned(), [begin.as_bytes(), body].concat());
+            let header = trampoline(options, fallback);
+            found.insert(name.to_owned(), [header.as_bytes(), body].concat());
         }
     }
     Ok(found)
@@ -249,39 +253,39 @@ fn scripts(
 
 /// What follows the first lines of a script that is run by a Python in one of these folders, and the options of that. The
 /// first line says so, or, where that would be too long for the kernel, a shell reads the first three.
-fn script<'a>(text: &'a [u8], interpreters: &[&Path]) -> Option<(&'a str, &'a [u8])> {
-    let is_of_them = |program: &str| {
+fn parse_shebang<'a>(text: &'a [u8], interpreters: &[&Path]) -> Option<(&'a str, &'a [u8])> {
+    let is_known_interpreter = |program: &str| {
         let program = Path::new(program);
         let name = program.file_name().and_then(|name| name.to_str());
         let folder = program.parent();
         name.is_some_and(|name| name.starts_with("python"))
             && folder.is_some_and(|folder| interpreters.contains(&folder))
     };
-    let (first, rest) = line(text.strip_prefix(b"#!")?)?;
+    let (first, rest) = split_line(text.strip_prefix(b"#!")?)?;
     let first = first.trim();
     let (program, options) = first.split_once(' ').unwrap_or((first, ""));
-    if is_of_them(program) {
+    if is_known_interpreter(program) {
         return Some((options.trim(), rest));
     }
-    let (second, rest) = line(rest)?;
+    let (second, rest) = split_line(rest)?;
     let program = second.strip_prefix("'''exec' ")?;
     let program = match program.strip_prefix(['"', '\'']) {
         Some(quoted) => quoted.split(['"', '\'']).next()?,
         None => program.split(' ').next()?,
     };
-    let (_, body) = line(rest)?;
-    is_of_them(program).then_some(("", body))
+    let (_, body) = split_line(rest)?;
+    is_known_interpreter(program).then_some(("", body))
 }
 
-fn line(text: &[u8]) -> Option<(&str, &[u8])> {
+fn split_line(text: &[u8]) -> Option<(&str, &[u8])> {
     let end = text.iter().position(|byte| *byte == b'\n')?;
     let line = std::str::from_utf8(&text[..end]).ok()?;
     Some((line, &text[end + 1..]))
 }
 
 /// Read by a shell, which has Python read the same file: there it is a text that nobody uses.
-fn first_lines(options: &str, otherwise: &Path) -> String {
-    let python = format!("\"${{{OWN_PYTHON}:-{}}}\"", otherwise.display());
+fn trampoline(options: &str, fallback: &Path) -> String {
+    let python = format!("\"${{{RUN_PYTHON_VARIABLE}:-{}}}\"", fallback.display());
     format!("#!/bin/sh\n'''exec' {python} {options} \"$0\" \"$@\"\n' '''\n")
 }
 
@@ -291,9 +295,9 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn scripts_of_a_python_are_known_by_either_kind_of_first_lines() {
+    fn parses_plain_and_trampoline_shebangs() {
         let folder = Path::new("/srv/env/bin");
-        let read = |text: &'static str| script(text.as_bytes(), &[folder]);
+        let read = |text: &'static str| parse_shebang(text.as_bytes(), &[folder]);
         let body = &b"import a\n"[..];
         for (text, options) in [
             ("#!/srv/env/bin/python\nimport a\n", ""),
@@ -319,27 +323,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_run_sees_what_is_shared_and_installs_beside_it_wherever_it_lies() {
-        let place = tempfile::tempdir().unwrap();
-        let python = Python::ask(Path::new("python3")).await.unwrap();
-        let environment = place.path().join("shared");
+    async fn overlay_imports_and_shadows_shared_packages_at_any_path() {
+        let temp = tempfile::tempdir().unwrap();
+        let python = Python::query(Path::new("python3")).await.unwrap();
+        let environment = temp.path().join("shared");
         let sites = environment.join(&python.packages);
         fs::create_dir_all(&sites).unwrap();
         fs::create_dir_all(environment.join("bin")).unwrap();
         fs::write(sites.join("beneath.py"), "VALUE = 'shared'").unwrap();
         fs::write(sites.join("more.pth"), "import sys; sys.more = 1\n").unwrap();
-        let said =
+        let source =
             "import sys, beneath; print(beneath.VALUE, sys.more, sys.prefix, *sys.argv[1:])\n";
-        let script = format!("#!{}\n{said}", environment.join("bin/python3").display());
+        let script = format!("#!{}\n{source}", environment.join("bin/python3").display());
         fs::write(environment.join("bin/say"), script).unwrap();
-        share_programs(&environment).unwrap();
+        wrap_scripts(&environment).unwrap();
         for name in ["own", "it's ü", &"long".repeat(40)] {
-            let folder = place.path().join(name);
-            let make = || {
-                let shared = Shared::environment(&environment, &python);
-                Environment::make(folder.clone(), &python, shared).unwrap()
+            let folder = temp.path().join(name);
+            let create = || {
+                let shared = BaseLayer::environment(&environment, &python);
+                Environment::create(folder.clone(), &python, shared).unwrap()
             };
-            let say = |environment: &Environment| {
+            let run_script = |environment: &Environment| {
                 let path = std::env::var("PATH").unwrap();
                 let mut variables = BTreeMap::from([("PATH".to_owned(), path)]);
                 environment.activate(&mut variables);
@@ -349,15 +353,21 @@ mod tests {
                     .output();
                 String::from_utf8(output.unwrap().stdout).unwrap()
             };
-            let own = make();
-            assert_eq!(say(&own), format!("shared 1 {} a  b\n", folder.display()));
+            let own = create();
+            assert_eq!(
+                run_script(&own),
+                format!("shared 1 {} a  b\n", folder.display())
+            );
             // As an installer would put it there.
             let packages = folder.join(&python.packages);
             fs::write(packages.join("beneath.py"), "VALUE = 'own'").unwrap();
-            assert_eq!(say(&own), format!("own 1 {} a  b\n", folder.display()));
+            assert_eq!(
+                run_script(&own),
+                format!("own 1 {} a  b\n", folder.display())
+            );
             // What is there is replaced, as after a start that failed.
             assert_eq!(
-                say(&make()),
+                run_script(&create()),
                 format!("shared 1 {} a  b\n", folder.display())
             );
         }

@@ -8,7 +8,7 @@ use tokio::process::Command;
 /// By name, as `pip config list` has them: of the files and the variables that pip reads, in its order.
 pub(crate) type Settings = BTreeMap<String, String>;
 
-const QUESTION: &str = "\
+const QUERY_SCRIPT: &str = "\
 import ast, json, subprocess, sys
 asked = [sys.executable, '-m', 'pip', 'config', 'list']
 listed = subprocess.run(asked, stdout=subprocess.PIPE, universal_newlines=True, check=True).stdout
@@ -21,7 +21,7 @@ for section in ('global.', 'install.', ':env:.'):
 print(json.dumps(settings))";
 
 /// Variables of uv that say where packages come from. Who sets one of them has told uv itself.
-const INDEXES: [&str; 4] = [
+const UV_INDEX_VARIABLES: [&str; 4] = [
     "UV_INDEX",
     "UV_DEFAULT_INDEX",
     "UV_INDEX_URL",
@@ -31,7 +31,7 @@ const INDEXES: [&str; 4] = [
 /// Asks the pip of a Python; none if it has none.
 pub(crate) async fn settings(python: &Path) -> Option<Settings> {
     let output = Command::new(python)
-        .args(["-c", QUESTION])
+        .args(["-c", QUERY_SCRIPT])
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .output()
@@ -41,7 +41,7 @@ pub(crate) async fn settings(python: &Path) -> Option<Settings> {
 }
 
 /// What variables say alone.
-pub(crate) fn settings_of(variables: impl Iterator<Item = (String, String)>) -> Settings {
+pub(crate) fn settings_from_env(variables: impl Iterator<Item = (String, String)>) -> Settings {
     let named = variables.filter_map(|(name, value)| {
         let name = name.strip_prefix("PIP_")?.to_lowercase().replace('_', "-");
         Some((name, value))
@@ -53,7 +53,7 @@ pub(crate) fn settings_of(variables: impl Iterator<Item = (String, String)>) -> 
 /// would take them from nowhere else.
 pub(crate) fn for_uv(
     settings: &Settings,
-    names_index: bool,
+    overrides_index: bool,
     is_set: impl Fn(&str) -> bool,
 ) -> (Vec<String>, BTreeMap<&'static str, String>) {
     let value = |name: &str| settings.get(name).filter(|value| !value.is_empty());
@@ -77,7 +77,7 @@ pub(crate) fn for_uv(
     }
     // The best version of all indexes, as pip does: uv would stop at the first that knows the name.
     let mut variables = vec![("UV_INDEX_STRATEGY", "unsafe-best-match".to_owned())];
-    if !names_index && !INDEXES.iter().any(|name| is_set(name)) {
+    if !overrides_index && !UV_INDEX_VARIABLES.iter().any(|name| is_set(name)) {
         if is_on("no-index") {
             arguments.push("--no-index".to_owned());
         } else {
@@ -115,7 +115,7 @@ pub(crate) fn variables(settings: &Settings) -> BTreeMap<String, String> {
 }
 
 /// Variables for pip where it installs in place of uv, and uv is told where packages come from.
-pub(crate) fn in_place_of_uv(
+pub(crate) fn variables_from_uv(
     variable: impl Fn(&str) -> Option<String>,
 ) -> BTreeMap<&'static str, String> {
     let urls = |names: [&str; 2]| -> Vec<String> {
@@ -132,9 +132,9 @@ pub(crate) fn in_place_of_uv(
     if let Some(url) = urls(["UV_DEFAULT_INDEX", "UV_INDEX_URL"]).first() {
         variables.insert("PIP_INDEX_URL", url.clone());
     }
-    let more = urls(["UV_INDEX", "UV_EXTRA_INDEX_URL"]);
-    if !more.is_empty() {
-        variables.insert("PIP_EXTRA_INDEX_URL", more.join(" "));
+    let extra = urls(["UV_INDEX", "UV_EXTRA_INDEX_URL"]);
+    if !extra.is_empty() {
+        variables.insert("PIP_EXTRA_INDEX_URL", extra.join(" "));
     }
     variables
 }
@@ -143,13 +143,13 @@ pub(crate) fn in_place_of_uv(
 mod tests {
     use super::*;
 
-    fn of(settings: &[(&str, &str)], names_index: bool, set: &[&str]) -> String {
+    fn uv_options(settings: &[(&str, &str)], overrides_index: bool, set: &[&str]) -> String {
         let variables = settings.iter().map(|(name, value)| {
             let name = name.to_uppercase().replace('-', "_");
             (format!("PIP_{name}"), (*value).to_owned())
         });
-        let settings = settings_of(variables);
-        let (arguments, variables) = for_uv(&settings, names_index, |name| set.contains(&name));
+        let settings = settings_from_env(variables);
+        let (arguments, variables) = for_uv(&settings, overrides_index, |name| set.contains(&name));
         let variables = variables
             .iter()
             .filter(|(name, _)| **name != "UV_INDEX_STRATEGY")
@@ -158,28 +158,37 @@ mod tests {
     }
 
     #[test]
-    fn uv_takes_packages_from_where_pip_would() {
+    fn translates_pip_settings_to_uv() {
         let company = ("index-url", "https://packages.example/simple");
-        let more = ("extra-index-url", "https://a.example\nhttps://b.example");
+        let extra = ("extra-index-url", "https://a.example\nhttps://b.example");
         let indexes = "UV_EXTRA_INDEX_URL=https://a.example https://b.example \
                        UV_INDEX_URL=https://packages.example/simple";
-        assert_eq!(of(&[company, more], false, &[]), indexes);
+        assert_eq!(uv_options(&[company, extra], false, &[]), indexes);
         // What the requirements say counts alone, and so does what uv was told.
-        assert_eq!(of(&[company, more], true, &[]), "");
-        assert_eq!(of(&[company, more], false, &["UV_DEFAULT_INDEX"]), "");
+        assert_eq!(uv_options(&[company, extra], true, &[]), "");
+        assert_eq!(
+            uv_options(&[company, extra], false, &["UV_DEFAULT_INDEX"]),
+            ""
+        );
         let none = [company, ("no-index", "true"), ("find-links", "/a /b")];
-        assert_eq!(of(&none, false, &[]), "UV_FIND_LINKS=/a,/b --no-index");
+        assert_eq!(
+            uv_options(&none, false, &[]),
+            "UV_FIND_LINKS=/a,/b --no-index"
+        );
         let rest = [("only-binary", ":all:"), ("cert", "/ca.pem"), ("pre", "0")];
         let expected = "SSL_CERT_FILE=/ca.pem --only-binary :all:";
-        assert_eq!(of(&rest, false, &[]), expected);
-        assert_eq!(of(&rest, false, &["SSL_CERT_FILE"]), "--only-binary :all:");
+        assert_eq!(uv_options(&rest, false, &[]), expected);
+        assert_eq!(
+            uv_options(&rest, false, &["SSL_CERT_FILE"]),
+            "--only-binary :all:"
+        );
     }
 
     #[test]
-    fn pip_takes_packages_from_where_uv_would() {
-        let told = |variables: &[(&str, &str)]| {
+    fn translates_uv_indexes_to_pip() {
+        let pip_variables = |variables: &[(&str, &str)]| {
             let value = |name: &str| variables.iter().find(|(known, _)| *known == name);
-            let found = in_place_of_uv(|name| Some(value(name)?.1.to_owned()));
+            let found = variables_from_uv(|name| Some(value(name)?.1.to_owned()));
             let found = found.iter().map(|(name, value)| format!("{name}={value}"));
             found.collect::<Vec<_>>().join("; ")
         };
@@ -189,9 +198,9 @@ mod tests {
             ("UV_INDEX_URL", "https://d.example"),
         ];
         assert_eq!(
-            told(&named),
+            pip_variables(&named),
             "PIP_EXTRA_INDEX_URL=https://a.example/?x=1 https://b.example; PIP_INDEX_URL=https://c.example"
         );
-        assert_eq!(told(&[]), "");
+        assert_eq!(pip_variables(&[]), "");
     }
 }

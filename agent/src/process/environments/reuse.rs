@@ -3,7 +3,7 @@
 //! uv links packages from its cache. pip would download, unpack and compile them again.
 
 use super::install_sandbox;
-use super::installers::{self, MARKER, Order, Python};
+use super::installers::{self, COMPLETE_MARKER, InstallRequest, Python};
 use crate::process::orphans;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
@@ -15,13 +15,13 @@ const SCRIPT: &str = include_str!("reuse.py");
 
 /// The folder that lists the environments with the same Python, user and indexes: among them, equal name and version mean
 /// the same package. None if that does not hold, as with a folder of wheels.
-fn origin(python: &Python, environment: &Path, order: Order<'_>) -> Option<PathBuf> {
-    let workload = &order.attempt.assignment.workload;
-    let options = order.requirements.references.options(Path::new(""));
+fn origin(python: &Python, environment: &Path, request: InstallRequest<'_>) -> Option<PathBuf> {
+    let workload = &request.attempt.assignment.workload;
+    let options = request.requirements.references.options(Path::new(""));
     if options.contains("--find-links") {
         return None;
     }
-    let user = order.held.map(|_| &workload.user);
+    let user = request.sandbox.map(|_| &workload.user);
     let origin = serde_json::json!([
         python.identity(),
         workload.tenant,
@@ -34,8 +34,12 @@ fn origin(python: &Python, environment: &Path, order: Order<'_>) -> Option<PathB
 }
 
 /// Offers the packages of an environment to later ones.
-pub(crate) fn register(python: &Python, environment: &Path, order: Order<'_>) -> io::Result<()> {
-    let Some(origin) = origin(python, environment, order) else {
+pub(crate) fn register(
+    python: &Python,
+    environment: &Path,
+    request: InstallRequest<'_>,
+) -> io::Result<()> {
+    let Some(origin) = origin(python, environment, request) else {
         return Ok(());
     };
     fs::create_dir_all(&origin)?;
@@ -46,13 +50,13 @@ pub(crate) fn register(python: &Python, environment: &Path, order: Order<'_>) ->
 pub(crate) async fn seed(
     python: &Python,
     environment: &Path,
-    order: Order<'_>,
+    request: InstallRequest<'_>,
 ) -> Result<(), String> {
-    let Order {
+    let InstallRequest {
         attempt,
         requirements,
         ..
-    } = order;
+    } = request;
     // Models arrive as a list of files. Other runs expect the newest versions of unpinned dependencies.
     let has_files = !attempt.assignment.workload.files_sha256.is_empty();
     // pip does not check the hashes of packages that are already installed.
@@ -60,7 +64,7 @@ pub(crate) async fn seed(
         .file
         .as_ref()
         .filter(|_| has_files && !requirements.references.has_hashes);
-    let (Some(file), Some(origin)) = (file, origin(python, environment, order)) else {
+    let (Some(file), Some(origin)) = (file, origin(python, environment, request)) else {
         return Ok(());
     };
     let entries = fs::read_dir(origin).into_iter().flatten().flatten();
@@ -68,7 +72,10 @@ pub(crate) async fn seed(
         .map(|entry| environment.with_file_name(entry.file_name()))
         .filter_map(|source| {
             Some((
-                fs::metadata(source.join(MARKER)).ok()?.modified().ok()?,
+                fs::metadata(source.join(COMPLETE_MARKER))
+                    .ok()?
+                    .modified()
+                    .ok()?,
                 source,
             ))
         })
@@ -78,9 +85,9 @@ pub(crate) async fn seed(
     }
     sources.sort();
     let program = environment.join("bin/python");
-    let command = install_sandbox::command(order.held, &program, &attempt.folder, environment);
+    let command = install_sandbox::command(request.sandbox, &program, &attempt.folder, environment);
     let mut command = command.map_err(|error| error.to_string())?;
-    command.env(orphans::INSTALLS_INTO, environment);
+    command.env(orphans::INSTALL_TARGET_VARIABLE, environment);
     command
         .args(["-I", "-c", SCRIPT])
         .arg(file)

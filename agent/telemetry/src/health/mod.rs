@@ -5,28 +5,28 @@
 mod remedies;
 
 use super::{DeviceCondition, DeviceSample, ForeignProcess, Quantity, Sample};
-use crate::Unusable;
+use crate::UnusableGpu;
 use agent_core::{Key, Now};
-use remedies::{ERRORS, LOOK_UP, REPLACE, RESTART, Remedy, reset};
+use remedies::{FATAL_XIDS, LOOK_UP, REPLACE, RESTART, Remedy, reset_instructions};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// `nvmlClocksThrottleReasonHwThermalSlowdown` and `…SwThermalSlowdown` of nvml.h.
-const SLOWED_BY_HEAT: u64 = 0x40 | 0x20;
+const THERMAL_SLOWDOWN: u64 = 0x40 | 0x20;
 
 /// How long a device's fault that comes and goes is told of after it was last seen: runs must not be sent to and fro.
-const LINGERS_US: u64 = 60_000_000;
+const DEVICE_FAULT_HOLD_US: u64 = 60_000_000;
 /// The same of the node's own faults. Somebody mended them, and waits.
-const OF_NODE_LINGERS_US: u64 = 5_000_000;
+const NODE_FAULT_HOLD_US: u64 = 5_000_000;
 /// A process that ends holds its device a little longer than its run: one that is still there after this is no run's.
-const USED_FOR_US: u64 = 5_000_000;
+const OFF_PLATFORM_GRACE_US: u64 = 5_000_000;
 /// Before the number of a critical error.
-const ERROR: &str = "xid-";
+const XID_PREFIX: &str = "xid-";
 const OFF_PLATFORM: &str = "off-platform";
 /// Who uses a device beside the platform is told by so many names.
-const NAMED: usize = 3;
+const MAX_NAMED_PROCESSES: usize = 3;
 /// What a device did is the cause of an end that comes so long after it at most.
-const EXPLAINS_US: u64 = 60_000_000;
+const ATTRIBUTION_WINDOW_US: u64 = 60_000_000;
 
 /// Something that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct Fault {
 
 /// What is wrong with the node beside what a sample shows, with what to do.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Troubles<'a> {
+pub struct NodeProblems<'a> {
     /// Where it takes containers alone.
     pub container_engine: Option<&'a str>,
     /// By which containers get their devices.
@@ -56,12 +56,12 @@ pub struct Troubles<'a> {
     /// Why the node takes no new runs.
     pub launches: Option<&'a str>,
     /// Killed processes that still hold a GPU.
-    pub hung: &'a [Hung],
+    pub hung: &'a [HungProcess],
 }
 
 /// A device that is held by a run that was killed and hangs in the kernel.
 #[derive(Debug, Clone)]
-pub struct Hung {
+pub struct HungProcess {
     /// The id of the GPU.
     pub device: String,
     /// The attempt that holds the GPU.
@@ -71,101 +71,104 @@ pub struct Hung {
 }
 
 /// Everything that a sample shows. `is_own` says of a process beside the platform whether it is its user's own affair.
-fn seen(
+fn detect_faults(
     sample: &Sample,
-    troubles: Troubles<'_>,
-    is_own: impl Fn(&ForeignProcess) -> bool,
+    problems: NodeProblems<'_>,
+    is_exempt: impl Fn(&ForeignProcess) -> bool,
 ) -> Vec<Fault> {
-    let mut faults: Vec<Fault> = sample.devices.iter().flat_map(of_device).collect();
-    let mut taken = BTreeMap::<&str, Vec<String>>::new();
+    let mut faults: Vec<Fault> = sample.devices.iter().flat_map(device_faults).collect();
+    let mut users_by_device = BTreeMap::<&str, Vec<String>>::new();
     for process in &sample.foreign {
-        if process.is_computing && !is_own(process) {
-            let who = format!("{} of {}", process.command, process.operating_system_user);
-            taken.entry(&process.device).or_default().push(who);
+        if process.is_computing && !is_exempt(process) {
+            let description = format!("{} of {}", process.command, process.operating_system_user);
+            users_by_device
+                .entry(&process.device)
+                .or_default()
+                .push(description);
         }
     }
-    for (device, mut who) in taken {
-        who.sort_unstable();
-        who.dedup();
-        let more = match who.len().saturating_sub(NAMED) {
+    for (device, mut description) in users_by_device {
+        description.sort_unstable();
+        description.dedup();
+        let more = match description.len().saturating_sub(MAX_NAMED_PROCESSES) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        who.truncate(NAMED);
-        let words = format!(
+        description.truncate(MAX_NAMED_PROCESSES);
+        let message = format!(
             "it is used beside the platform, by {}{more}",
-            who.join(", ")
+            description.join(", ")
         );
-        faults.push(Fault::new(Some(device), OFF_PLATFORM, words));
+        faults.push(Fault::new(Some(device), OFF_PLATFORM, message));
     }
-    for hung in troubles.hung {
-        let words = format!(
+    for hung in problems.hung {
+        let message = format!(
             "process {} of {} was killed, and hangs in the kernel with all that it holds: restart the node, and see dmesg",
             hung.process, hung.key
         );
-        faults.push(Fault::new(Some(&hung.device), "driver", words));
+        faults.push(Fault::new(Some(&hung.device), "driver", message));
     }
     let host = &sample.host;
     if let (Some(free_mib), Some(total_mib)) = (host.disk_free_mib, host.disk_total_mib)
         && host.is_disk_full()
     {
-        let words = format!(
+        let message = format!(
             "{free_mib} MiB are free of the disk with the agent's folder, which has {total_mib}: make room there"
         );
-        faults.push(Fault::new(None, "disk-full", words));
+        faults.push(Fault::new(None, "disk-full", message));
     } else if let Some(folder) = &sample.full_folder {
-        let words = format!(
+        let message = format!(
             "the disk with {} is nearly full, where the container engine keeps its data: make room there",
             folder.display()
         );
-        faults.push(Fault::new(None, "disk-full", words));
+        faults.push(Fault::new(None, "disk-full", message));
     }
     let is_unknown = |device: &DeviceSample| device.condition == DeviceCondition::Unknown;
     if sample.devices.iter().any(is_unknown) {
-        let words = "the NVIDIA driver does not answer, and nobody watches how much memory of its GPUs runs hold: see \
+        let message = "the NVIDIA driver does not answer, and nobody watches how much memory of its GPUs runs hold: see \
                      dmesg and nvidia-smi, and restart the node if it lasts";
-        faults.push(Fault::new(None, "driver-hangs", words.to_owned()));
+        faults.push(Fault::new(None, "driver-hangs", message.to_owned()));
     }
     if sample.missing_devices > 0 {
-        let each = |one: &Unusable| format!("{}: {}", one.what, one.remedy);
-        let why = match sample.unusable.is_empty() {
+        let describe = |gpu: &UnusableGpu| format!("{}: {}", gpu.what, gpu.remedy);
+        let reason = match sample.unusable.is_empty() {
             true => "the driver does not offer them: see dmesg and nvidia-smi".to_owned(),
             false => sample
                 .unusable
                 .iter()
-                .map(each)
+                .map(describe)
                 .collect::<Vec<_>>()
                 .join("; "),
         };
-        let words = format!(
-            "{} GPUs of this node are of no use: {why}. Then: systemctl reload platform-agent",
+        let message = format!(
+            "{} GPUs of this node are of no use: {reason}. Then: systemctl reload platform-agent",
             sample.missing_devices
         );
-        faults.push(Fault::new(None, "missing-devices", words));
+        faults.push(Fault::new(None, "missing-devices", message));
     }
     let others = [
-        ("driver", sample.driver_trouble.as_deref()),
-        ("container-engine", troubles.container_engine),
-        ("container-toolkit", troubles.container_toolkit),
-        ("launches", troubles.launches),
+        ("driver", sample.driver_problem.as_deref()),
+        ("container-engine", problems.container_engine),
+        ("container-toolkit", problems.container_toolkit),
+        ("launches", problems.launches),
     ];
-    let in_trouble = others
+    let present = others
         .into_iter()
-        .filter_map(|(name, why)| Some((name, why?)));
-    faults.extend(in_trouble.map(|(name, why)| Fault::new(None, name, why.to_owned())));
+        .filter_map(|(name, reason)| Some((name, reason?)));
+    faults.extend(present.map(|(name, reason)| Fault::new(None, name, reason.to_owned())));
     faults
 }
 
-fn of_device(sample: &DeviceSample) -> Vec<Fault> {
+fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
     let mut faults = Vec::new();
     let device = Some(sample.device.as_str());
     // A MIG instance is reset with all of its board.
     let board = sample.board.as_deref().unwrap_or(&sample.device);
-    let fatal = |name: &str, words: String, times| Fault {
+    let fatal = |name: &str, message: String, times| Fault {
         is_fatal: true,
         needs_reset: true,
         times,
-        ..Fault::new(device, name, words)
+        ..Fault::new(device, name, message)
     };
     if sample.condition == DeviceCondition::Lost {
         faults.push(fatal(
@@ -174,47 +177,50 @@ fn of_device(sample: &DeviceSample) -> Vec<Fault> {
             0,
         ));
     }
-    if sample.condition == DeviceCondition::Silent {
-        let words = format!(
+    if sample.condition == DeviceCondition::Unresponsive {
+        let message = format!(
             "it does not answer the driver: see dmesg, and {}",
-            reset(board)
+            reset_instructions(board)
         );
-        faults.push(Fault::new(device, "silent", words));
+        faults.push(Fault::new(device, "silent", message));
     }
     let value = |quantity| sample.value(quantity).unwrap_or(0.0);
     if value(Quantity::RemapFailed) > 0.0 {
-        let words = format!("a row of its memory could not be replaced: {REPLACE}");
-        faults.push(Fault::new(device, "remap-failed", words));
+        let message = format!("a row of its memory could not be replaced: {REPLACE}");
+        faults.push(Fault::new(device, "remap-failed", message));
     }
-    if sample.hides_memory {
-        let words = "the driver does not tell how much of its memory each program holds, so watching does not see \
+    if sample.lacks_process_memory {
+        let message = "the driver does not tell how much of its memory each program holds, so watching does not see \
                      whether runs that share it keep to their parts: give them whole GPUs, or update the driver";
-        faults.push(Fault::new(device, "memory-hidden", words.to_owned()));
+        faults.push(Fault::new(device, "memory-hidden", message.to_owned()));
     }
     if sample.lacks_fabric {
-        let words = "it is not joined to the node's NVSwitches, and CUDA fails there (error 802, system not yet \
+        let message = "it is not joined to the node's NVSwitches, and CUDA fails there (error 802, system not yet \
                      initialized): start nvidia-fabricmanager, of the driver's very version, and see its log";
-        faults.push(Fault::new(device, "driver", words.to_owned()));
+        faults.push(Fault::new(device, "driver", message.to_owned()));
     }
     if value(Quantity::UncorrectedErrors) > 0.0 {
-        let words = format!(
+        let message = format!(
             "its memory had errors that ECC could not mend: {} when nothing runs there",
-            reset(board)
+            reset_instructions(board)
         );
-        faults.push(Fault::new(device, "ecc", words));
+        faults.push(Fault::new(device, "ecc", message));
     }
-    if let Some(asked) = Remedy::asked_for(value(Quantity::RecoveryAction)) {
-        let words = format!("the driver asks for its recovery: {}", asked.words(board));
+    if let Some(action) = Remedy::from_recovery_action(value(Quantity::RecoveryAction)) {
+        let message = format!(
+            "the driver asks for its recovery: {}",
+            action.instructions(board)
+        );
         faults.push(Fault {
             needs_reset: true,
-            ..Fault::new(device, "reset-pending", words)
+            ..Fault::new(device, "reset-pending", message)
         });
     } else if value(Quantity::RowsPending) > 0.0 || value(Quantity::PagesPending) > 0.0 {
-        let words = format!(
+        let message = format!(
             "parts of its memory wait to be replaced: {} when nothing runs there",
-            reset(board)
+            reset_instructions(board)
         );
-        faults.push(Fault::new(device, "reset-pending", words));
+        faults.push(Fault::new(device, "reset-pending", message));
     }
     #[expect(
         clippy::cast_possible_truncation,
@@ -222,19 +228,19 @@ fn of_device(sample: &DeviceSample) -> Vec<Fault> {
         reason = "a mask of 64 bits, of which the lowest ten are used"
     )]
     let throttled = value(Quantity::ThrottleReasons) as u64;
-    if throttled & SLOWED_BY_HEAT != 0 {
-        let words = "it is slowed down, for it is too hot: look at fans and air".to_owned();
-        faults.push(Fault::new(device, "too-hot", words));
+    if throttled & THERMAL_SLOWDOWN != 0 {
+        let message = "it is slowed down, for it is too hot: look at fans and air".to_owned();
+        faults.push(Fault::new(device, "too-hot", message));
     }
     for (xid, times) in &sample.errors {
-        let name = format!("{ERROR}{xid}");
-        let known = ERRORS.iter().find(|(number, ..)| number == xid);
-        faults.push(match known {
-            Some((_, why, remedy)) => Fault {
+        let name = format!("{XID_PREFIX}{xid}");
+        let entry = FATAL_XIDS.iter().find(|(number, ..)| number == xid);
+        faults.push(match entry {
+            Some((_, reason, remedy)) => Fault {
                 needs_reset: *remedy != Remedy::Wait,
                 ..fatal(
                     &name,
-                    format!("{why} (XID {xid}): {}", remedy.words(board)),
+                    format!("{reason} (XID {xid}): {}", remedy.instructions(board)),
                     *times,
                 )
             },
@@ -252,11 +258,11 @@ fn of_device(sample: &DeviceSample) -> Vec<Fault> {
 }
 
 impl Fault {
-    fn new(device: Option<&str>, name: &str, words: String) -> Self {
+    fn new(device: Option<&str>, name: &str, message: String) -> Self {
         Self {
             device: device.map(str::to_owned),
             name: name.to_owned(),
-            words,
+            words: message,
             is_fatal: false,
             needs_reset: false,
             times: 0,
@@ -270,7 +276,7 @@ impl Fault {
 
 /// A fault, and since when it is there.
 #[derive(Debug, Serialize, Deserialize)]
-struct Known {
+struct TrackedFault {
     fault: Fault,
     /// For people.
     since_us: u64,
@@ -284,7 +290,7 @@ struct Known {
     is_told: bool,
 }
 
-impl Known {
+impl TrackedFault {
     fn new(fault: Fault, now: Now) -> Self {
         Self {
             is_told: fault.name != OFF_PLATFORM,
@@ -298,112 +304,113 @@ impl Known {
 
     /// Whether this is the event that is known, and no new one: errors come in bursts.
     fn is_same_event(&self, fault: &Fault, now: Now) -> bool {
-        let known_for_us = now.boottime_us.saturating_sub(self.since_boottime_us);
-        self.fault.times == fault.times || (self.fault.times > 0 && known_for_us < LINGERS_US)
+        let age_us = now.boottime_us.saturating_sub(self.since_boottime_us);
+        self.fault.times == fault.times || (self.fault.times > 0 && age_us < DEVICE_FAULT_HOLD_US)
     }
 
     /// How long it is told of after it was last seen. What the driver tells of once stays, whoever has heard it: that is
     /// mended by a restart, or somebody says that it is.
-    fn lingers_us(&self) -> u64 {
+    fn hold_us(&self) -> u64 {
         match (self.is_told, &self.fault.device) {
             (false, _) => 0,
-            (true, _) if self.fault.name.starts_with(ERROR) => u64::MAX,
-            (true, Some(_)) => LINGERS_US,
-            (true, None) => OF_NODE_LINGERS_US,
+            (true, _) if self.fault.name.starts_with(XID_PREFIX) => u64::MAX,
+            (true, Some(_)) => DEVICE_FAULT_HOLD_US,
+            (true, None) => NODE_FAULT_HOLD_US,
         }
     }
 }
 
 /// What is wrong now, and since when. An agent that starts anew goes on with what the last one knew.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Faults(Vec<Known>);
+pub struct Faults(Vec<TrackedFault>);
 
 impl Faults {
     /// What an agent before us knew. Errors are counted anew, and nobody has looked since it wrote this down: what is still
     /// wrong may take more than one look to be seen, as who a stranger is.
-    pub fn of_before(mut self, now: Now) -> Self {
-        for known in &mut self.0 {
-            known.fault.times = 0;
-            known.seen_boottime_us = now.boottime_us;
+    pub fn after_restart(mut self, now: Now) -> Self {
+        for tracked in &mut self.0 {
+            tracked.fault.times = 0;
+            tracked.seen_boottime_us = now.boottime_us;
         }
         self
     }
 
     /// Takes in what a sample shows. Whether there is news to tell.
-    pub fn look(
+    pub fn update(
         &mut self,
         sample: &Sample,
-        troubles: Troubles<'_>,
-        is_own: impl Fn(&ForeignProcess) -> bool,
+        problems: NodeProblems<'_>,
+        is_exempt: impl Fn(&ForeignProcess) -> bool,
         now: Now,
     ) -> bool {
-        let told_before = self.told().count();
-        let mut is_news = false;
-        for fault in seen(sample, troubles, is_own) {
-            let known = self
+        let reported_before = self.reported().count();
+        let mut changed = false;
+        for fault in detect_faults(sample, problems, is_exempt) {
+            let tracked = self
                 .0
                 .iter_mut()
-                .find(|known| known.fault.is_same_as(&fault));
-            match known {
-                Some(known) if known.is_same_event(&fault, now) => {
-                    if known.fault.times != fault.times {
-                        known.fault.times = fault.times;
-                        known.happened_boottime_us = now.boottime_us;
+                .find(|tracked| tracked.fault.is_same_as(&fault));
+            match tracked {
+                Some(tracked) if tracked.is_same_event(&fault, now) => {
+                    if tracked.fault.times != fault.times {
+                        tracked.fault.times = fault.times;
+                        tracked.happened_boottime_us = now.boottime_us;
                     }
-                    known.seen_boottime_us = now.boottime_us;
-                    let lasted_us = now.boottime_us.saturating_sub(known.since_boottime_us);
-                    known.is_told |= lasted_us >= USED_FOR_US;
+                    tracked.seen_boottime_us = now.boottime_us;
+                    let lasted_us = now.boottime_us.saturating_sub(tracked.since_boottime_us);
+                    tracked.is_told |= lasted_us >= OFF_PLATFORM_GRACE_US;
                 }
-                known => {
-                    let new = Known::new(fault, now);
+                tracked => {
+                    let new = TrackedFault::new(fault, now);
                     if new.is_told {
-                        let (device, words) = (new.fault.device.as_deref(), &new.fault.words);
-                        tracing::warn!(device, fault = new.fault.name, "{words}");
-                        is_news = true;
+                        let (device, message) = (new.fault.device.as_deref(), &new.fault.words);
+                        tracing::warn!(device, fault = new.fault.name, "{message}");
+                        changed = true;
                     }
-                    match known {
-                        Some(known) => *known = new,
+                    match tracked {
+                        Some(tracked) => *tracked = new,
                         None => self.0.push(new),
                     }
                 }
             }
         }
-        let is_silent = |device: &Option<String>| {
-            let mut silent = sample.devices.iter().filter(|sample| {
-                use DeviceCondition::{Silent, Unknown};
-                matches!(sample.condition, Unknown | Silent)
+        let is_unresponsive = |device: &Option<String>| {
+            let mut unresponsive = sample.devices.iter().filter(|sample| {
+                use DeviceCondition::{Unknown, Unresponsive};
+                matches!(sample.condition, Unknown | Unresponsive)
             });
-            silent.any(|sample| Some(&sample.device) == device.as_ref())
+            unresponsive.any(|sample| Some(&sample.device) == device.as_ref())
         };
-        self.0.retain_mut(|known| {
+        self.0.retain_mut(|tracked| {
             // A driver that hangs shows nothing, which is no sign that all is well.
-            if is_silent(&known.fault.device) {
-                known.seen_boottime_us = now.boottime_us;
+            if is_unresponsive(&tracked.fault.device) {
+                tracked.seen_boottime_us = now.boottime_us;
             }
-            let unseen_us = now.boottime_us.saturating_sub(known.seen_boottime_us);
-            unseen_us == 0 || unseen_us < known.lingers_us()
+            let unseen_us = now.boottime_us.saturating_sub(tracked.seen_boottime_us);
+            unseen_us == 0 || unseen_us < tracked.hold_us()
         });
-        is_news || self.told().count() != told_before
+        changed || self.reported().count() != reported_before
     }
 
     /// What the coordinator is to hear of, with the wall clock's time since when.
-    pub fn told(&self) -> impl Iterator<Item = (&Fault, u64)> {
-        let told = self.0.iter().filter(|known| known.is_told);
-        told.map(|known| (&known.fault, known.since_us))
+    pub fn reported(&self) -> impl Iterator<Item = (&Fault, u64)> {
+        let reported = self.0.iter().filter(|tracked| tracked.is_told);
+        reported.map(|tracked| (&tracked.fault, tracked.since_us))
     }
 
     /// Why whoever held these devices has just ended, if one of them ended them.
     pub fn explain(&self, devices: &[&str], now: Now) -> Option<String> {
-        let is_cause = |known: &&Known| {
-            known.fault.is_fatal
-                && now.boottime_us.saturating_sub(known.happened_boottime_us) < EXPLAINS_US
+        let is_cause = |tracked: &&TrackedFault| {
+            tracked.fault.is_fatal
+                && now.boottime_us.saturating_sub(tracked.happened_boottime_us)
+                    < ATTRIBUTION_WINDOW_US
         };
-        self.0.iter().filter(is_cause).find_map(|known| {
-            let device = known.fault.device.as_deref()?;
-            let words = &known.fault.words;
+        self.0.iter().filter(is_cause).find_map(|tracked| {
+            let device = tracked.fault.device.as_deref()?;
+            let message = &tracked.fault.words;
             devices
                 .contains(&device)
-                .then(|| format!("{device}: {words}"))
+                .then(|| format!("{device}: {message}"))
         })
     }
 }
@@ -431,13 +438,13 @@ mod tests {
     }
 
     fn names(sample: &Sample) -> Vec<String> {
-        let faults = seen(sample, Troubles::default(), |process| {
+        let faults = detect_faults(sample, NodeProblems::default(), |process| {
             process.operating_system_user == "ana"
         });
         faults.into_iter().map(|fault| fault.name).collect()
     }
 
-    fn of(sample: DeviceSample) -> Sample {
+    fn node_sample(sample: DeviceSample) -> Sample {
         Sample {
             devices: vec![sample],
             ..Sample::default()
@@ -445,35 +452,35 @@ mod tests {
     }
 
     #[test]
-    fn a_device_is_told_with_all_that_befell_it_and_one_that_hangs_with_nothing() {
-        use DeviceCondition::{Answers, Lost, Silent, Unknown};
+    fn maps_device_readings_to_faults() {
+        use DeviceCondition::{Lost, Responsive, Unknown, Unresponsive};
         use Quantity::{
             PagesPending, RemapFailed, RowsPending, ThrottleReasons, UncorrectedErrors,
         };
         let with = |values: &[(Quantity, f64)], errors: &[(u64, u64)]| {
-            of(DeviceSample {
+            node_sample(DeviceSample {
                 values: values.iter().copied().collect(),
                 errors: errors.iter().copied().collect(),
-                ..device(Answers)
+                ..device(Responsive)
             })
         };
         for (sample, expected) in [
             (with(&[], &[]), &[][..]),
-            (of(device(Unknown)), &["driver-hangs"]),
-            (of(device(Lost)), &["off-bus"]),
-            (of(device(Silent)), &["silent"]),
+            (node_sample(device(Unknown)), &["driver-hangs"]),
+            (node_sample(device(Lost)), &["off-bus"]),
+            (node_sample(device(Unresponsive)), &["silent"]),
             (with(&[(RemapFailed, 1.0)], &[]), &["remap-failed"]),
             (
-                of(DeviceSample {
-                    hides_memory: true,
-                    ..device(Answers)
+                node_sample(DeviceSample {
+                    lacks_process_memory: true,
+                    ..device(Responsive)
                 }),
                 &["memory-hidden"],
             ),
             (
-                of(DeviceSample {
+                node_sample(DeviceSample {
                     lacks_fabric: true,
-                    ..device(Answers)
+                    ..device(Responsive)
                 }),
                 &["driver"],
             ),
@@ -494,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_after_which_nvidia_asks_for_a_reset_keeps_runs_away_until_there_was_one() {
+    fn xids_require_reset_according_to_nvidia_catalogue() {
         for (xid, needs_reset) in [
             (31, false),
             (94, false),
@@ -502,9 +509,9 @@ mod tests {
             (155, true),
             (156, true),
         ] {
-            let faults = of_device(&DeviceSample {
+            let faults = device_faults(&DeviceSample {
                 errors: BTreeMap::from([(xid, 1)]),
-                ..device(DeviceCondition::Answers)
+                ..device(DeviceCondition::Responsive)
             });
             assert_eq!(faults[0].needs_reset, needs_reset, "{xid}");
             let advice = faults[0].words.contains("nvidia-smi --gpu-reset");
@@ -513,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_driver_asks_for_after_any_error_is_told() {
+    fn reports_driver_recovery_action() {
         for (action, advice) in [
             (0.0, None),
             (1.0, Some("--gpu-reset")),
@@ -522,7 +529,7 @@ mod tests {
             (3.0, None),
             (4.0, Some("--gpu-reset")),
         ] {
-            let faults = of_device(&DeviceSample {
+            let faults = device_faults(&DeviceSample {
                 values: BTreeMap::from([
                     (Quantity::RecoveryAction, action),
                     (
@@ -530,7 +537,7 @@ mod tests {
                         if advice.is_some() { 1.0 } else { 0.0 },
                     ),
                 ]),
-                ..device(DeviceCondition::Answers)
+                ..device(DeviceCondition::Responsive)
             });
             assert_eq!(faults.len(), usize::from(advice.is_some()), "{faults:?}");
             for fault in faults {
@@ -543,14 +550,14 @@ mod tests {
     }
 
     #[test]
-    fn the_advice_to_reset_a_device_names_its_board_as_the_driver_does() {
+    fn reset_advice_names_the_physical_gpu() {
         let broken = |board: Option<&str>| DeviceSample {
             board: board.map(str::to_owned),
             errors: BTreeMap::from([(119, 1)]),
-            ..device(DeviceCondition::Silent)
+            ..device(DeviceCondition::Unresponsive)
         };
         for (board, named) in [(None, "GPU-1"), (Some("GPU-7"), "GPU-7")] {
-            let faults = of_device(&broken(board));
+            let faults = device_faults(&broken(board));
             assert_eq!(faults.len(), 2);
             for fault in faults {
                 let command = format!("nvidia-smi --gpu-reset -i {named}, ");
@@ -560,12 +567,12 @@ mod tests {
     }
 
     #[test]
-    fn a_device_is_taken_by_strangers_who_compute_and_not_by_a_screen_or_its_owner() {
+    fn off_platform_fault_ignores_graphics_and_exempt_processes() {
         let process = |user: &str, is_computing| ForeignProcess {
             device: "GPU-1".to_owned(),
             process: 41,
             operating_system_user: user.to_owned(),
-            is_of_own_user: false,
+            is_agent_user: false,
             command: "python".to_owned(),
             memory_mib: Some(500),
             is_computing,
@@ -580,9 +587,9 @@ mod tests {
     }
 
     #[test]
-    fn gpus_that_runs_cannot_have_are_told_with_why_and_what_to_do() {
-        let words = |unusable: &[(&str, &str)]| {
-            let unusable = unusable.iter().map(|(what, remedy)| Unusable {
+    fn reports_unusable_gpus_with_cause_and_remedy() {
+        let message = |unusable: &[(&str, &str)]| {
+            let unusable = unusable.iter().map(|(what, remedy)| UnusableGpu {
                 what: (*what).to_owned(),
                 remedy: (*remedy).to_owned(),
             });
@@ -591,20 +598,20 @@ mod tests {
                 unusable: unusable.collect(),
                 ..Sample::default()
             };
-            seen(&sample, Troubles::default(), |_| false)[0]
+            detect_faults(&sample, NodeProblems::default(), |_| false)[0]
                 .words
                 .clone()
         };
-        let told = words(&[("GPU 0 has fallen off the bus", "restart the node")]);
+        let reported = message(&[("GPU 0 has fallen off the bus", "restart the node")]);
         assert!(
-            told.contains("GPU 0 has fallen off the bus: restart the node."),
-            "{told}"
+            reported.contains("GPU 0 has fallen off the bus: restart the node."),
+            "{reported}"
         );
-        assert!(words(&[]).contains("see dmesg"));
+        assert!(message(&[]).contains("see dmesg"));
     }
 
     #[test]
-    fn a_disk_is_nearly_full_by_its_size_and_a_large_one_by_what_a_run_needs() {
+    fn disk_full_threshold_is_five_percent_up_to_ten_gib() {
         for (free_mib, total_mib, is_full) in [
             (4, 100, true),
             (5, 100, false),
@@ -628,30 +635,30 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_news_when_it_comes_or_goes_for_good_or_happens_again() {
+    fn xid_is_reported_once_per_burst() {
         let mut faults = Faults::default();
-        let mut look = |errors: &[(u64, u64)], at_s: u64| {
-            let sample = of(DeviceSample {
+        let mut update = |errors: &[(u64, u64)], at_s: u64| {
+            let sample = node_sample(DeviceSample {
                 errors: errors.iter().copied().collect(),
-                ..device(DeviceCondition::Answers)
+                ..device(DeviceCondition::Responsive)
             });
-            let is_news = faults.look(&sample, Troubles::default(), |_| false, at(at_s));
-            let since = faults.told().map(|(_, since_us)| since_us / SECOND_US);
-            (is_news, since.collect::<Vec<_>>())
+            let changed = faults.update(&sample, NodeProblems::default(), |_| false, at(at_s));
+            let since = faults.reported().map(|(_, since_us)| since_us / SECOND_US);
+            (changed, since.collect::<Vec<_>>())
         };
-        assert_eq!(look(&[], 1), (false, vec![]));
-        assert_eq!(look(&[(79, 1)], 2), (true, vec![2]));
-        assert_eq!(look(&[(79, 1)], 3), (false, vec![2]));
-        assert_eq!(look(&[(79, 9)], 61), (false, vec![2]));
-        assert_eq!(look(&[(79, 10)], 62), (true, vec![62]));
+        assert_eq!(update(&[], 1), (false, vec![]));
+        assert_eq!(update(&[(79, 1)], 2), (true, vec![2]));
+        assert_eq!(update(&[(79, 1)], 3), (false, vec![2]));
+        assert_eq!(update(&[(79, 9)], 61), (false, vec![2]));
+        assert_eq!(update(&[(79, 10)], 62), (true, vec![62]));
         // Whoever begins anew hears nothing of it, and it is as broken as before.
-        assert_eq!(look(&[], 4_000), (false, vec![62]));
+        assert_eq!(update(&[], 4_000), (false, vec![62]));
     }
 
     #[test]
-    fn a_node_whose_disk_has_room_again_is_well_within_seconds() {
+    fn disk_full_fault_clears_within_seconds() {
         let mut faults = Faults::default();
-        let mut look = |free_mib, at_s: u64| {
+        let mut update = |free_mib, at_s: u64| {
             let host = HostSample {
                 disk_free_mib: Some(free_mib),
                 disk_total_mib: Some(1_000),
@@ -661,11 +668,11 @@ mod tests {
                 host,
                 ..Sample::default()
             };
-            faults.look(&sample, Troubles::default(), |_| false, at(at_s));
-            faults.told().count()
+            faults.update(&sample, NodeProblems::default(), |_| false, at(at_s));
+            faults.reported().count()
         };
-        let told = [(0, 1), (500, 5), (500, 6)].map(|(free_mib, at_s)| look(free_mib, at_s));
-        assert_eq!(told, [1, 1, 0]);
+        let reported = [(0, 1), (500, 5), (500, 6)].map(|(free_mib, at_s)| update(free_mib, at_s));
+        assert_eq!(reported, [1, 1, 0]);
     }
 
     /// With so many programs of a stranger on a device.
@@ -674,7 +681,7 @@ mod tests {
             device: "GPU-1".to_owned(),
             process: number,
             operating_system_user: "ben".to_owned(),
-            is_of_own_user: false,
+            is_agent_user: false,
             command: format!("job-{number}"),
             memory_mib: Some(500),
             is_computing: true,
@@ -686,155 +693,172 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_who_stays_is_told_of_and_the_last_of_an_ended_run_is_not() {
+    fn off_platform_use_is_reported_after_grace_period() {
         let mut faults = Faults::default();
-        let mut look = |jobs: u32, at_s: u64| {
-            let is_news = faults.look(&used_by(jobs), Troubles::default(), |_| false, at(at_s));
-            let told = faults.told().map(|(fault, _)| fault.words.clone());
-            (is_news, told.collect::<Vec<_>>())
+        let mut update = |jobs: u32, at_s: u64| {
+            let changed =
+                faults.update(&used_by(jobs), NodeProblems::default(), |_| false, at(at_s));
+            let reported = faults.reported().map(|(fault, _)| fault.words.clone());
+            (changed, reported.collect::<Vec<_>>())
         };
         // Gone before it was told of, it begins anew.
-        assert_eq!(look(1, 1), (false, vec![]));
-        assert_eq!(look(0, 5), (false, vec![]));
-        assert_eq!(look(9, 6), (false, vec![]));
-        assert_eq!(look(9, 10), (false, vec![]));
-        let words = "it is used beside the platform, by job-0 of ben, job-1 of ben, job-2 of ben and 6 more";
-        assert_eq!(look(9, 11), (true, vec![words.to_owned()]));
-        assert_eq!(look(9, 12), (false, vec![words.to_owned()]));
+        assert_eq!(update(1, 1), (false, vec![]));
+        assert_eq!(update(0, 5), (false, vec![]));
+        assert_eq!(update(9, 6), (false, vec![]));
+        assert_eq!(update(9, 10), (false, vec![]));
+        let message = "it is used beside the platform, by job-0 of ben, job-1 of ben, job-2 of ben and 6 more";
+        assert_eq!(update(9, 11), (true, vec![message.to_owned()]));
+        assert_eq!(update(9, 12), (false, vec![message.to_owned()]));
     }
 
     #[test]
-    fn a_stranger_keeps_a_device_while_an_agent_that_starts_anew_asks_who_that_is() {
+    fn off_platform_fault_survives_agent_restart() {
         let mut faults = Faults::default();
         for at_s in [1, 6] {
-            faults.look(&used_by(1), Troubles::default(), |_| false, at(at_s));
+            faults.update(&used_by(1), NodeProblems::default(), |_| false, at(at_s));
         }
-        let mut faults = faults.of_before(at(3_600));
+        let mut faults = faults.after_restart(at(3_600));
         // Its user's name comes from a directory, and is not there at the first look.
         for (jobs, at_s) in [(0, 3_601), (1, 3_603), (0, 3_662)] {
-            let is_news = faults.look(&used_by(jobs), Troubles::default(), |_| false, at(at_s));
-            assert_eq!((is_news, faults.told().count()), (false, 1), "{at_s}");
+            let changed =
+                faults.update(&used_by(jobs), NodeProblems::default(), |_| false, at(at_s));
+            assert_eq!((changed, faults.reported().count()), (false, 1), "{at_s}");
         }
-        assert!(faults.look(&used_by(0), Troubles::default(), |_| false, at(3_663)));
+        assert!(faults.update(&used_by(0), NodeProblems::default(), |_| false, at(3_663)));
     }
 
     #[test]
-    fn a_driver_that_hangs_and_an_agent_that_starts_anew_make_no_old_fault_new() {
+    fn fault_start_time_survives_driver_hang_and_agent_restart() {
         let with = |condition, throttled: f64| {
-            of(DeviceSample {
+            node_sample(DeviceSample {
                 values: BTreeMap::from([(Quantity::ThrottleReasons, throttled)]),
                 ..device(condition)
             })
         };
-        let broken = with(DeviceCondition::Answers, 64.0);
-        let silent = with(DeviceCondition::Unknown, 0.0);
+        let broken = with(DeviceCondition::Responsive, 64.0);
+        let unresponsive = with(DeviceCondition::Unknown, 0.0);
         let mut faults = Faults::default();
-        let mut look = |is_anew: bool, sample: &Sample, now| {
-            if is_anew {
-                let kept = serde_json::to_vec(&faults).unwrap();
-                let kept = serde_json::from_slice::<Faults>(&kept).unwrap();
-                faults = kept.of_before(now);
+        let mut update = |restart: bool, sample: &Sample, now| {
+            if restart {
+                let persisted = serde_json::to_vec(&faults).unwrap();
+                let persisted = serde_json::from_slice::<Faults>(&persisted).unwrap();
+                faults = persisted.after_restart(now);
             }
-            let is_news = faults.look(sample, Troubles::default(), |_| false, now);
-            let since = faults.told().map(|(_, since_us)| since_us / SECOND_US);
-            (is_news, since.collect::<Vec<_>>())
+            let changed = faults.update(sample, NodeProblems::default(), |_| false, now);
+            let since = faults.reported().map(|(_, since_us)| since_us / SECOND_US);
+            (changed, since.collect::<Vec<_>>())
         };
-        assert_eq!(look(true, &broken, at(100)), (true, vec![100]));
-        assert_eq!(look(true, &silent, at(900)), (true, vec![100, 900]));
-        assert_eq!(look(true, &broken, at(901)), (false, vec![100, 900]));
-        assert_eq!(look(false, &broken, at(906)), (true, vec![100]));
+        assert_eq!(update(true, &broken, at(100)), (true, vec![100]));
+        assert_eq!(update(true, &unresponsive, at(900)), (true, vec![100, 900]));
+        assert_eq!(update(true, &broken, at(901)), (false, vec![100, 900]));
+        assert_eq!(update(false, &broken, at(906)), (true, vec![100]));
         // Somebody sets the clock back: that makes it last no longer.
-        let well = with(DeviceCondition::Answers, 0.0);
+        let healthy = with(DeviceCondition::Responsive, 0.0);
         let set_back = |seconds| Now {
             wall_us: 0,
             ..at(seconds)
         };
-        assert_eq!(look(false, &well, set_back(965)), (false, vec![100]));
-        assert_eq!(look(false, &well, set_back(966)), (true, vec![]));
+        assert_eq!(update(false, &healthy, set_back(965)), (false, vec![100]));
+        assert_eq!(update(false, &healthy, set_back(966)), (true, vec![]));
     }
 
     #[test]
-    fn an_error_that_happens_again_after_the_agent_began_anew_is_news() {
+    fn repeated_xid_after_agent_restart_is_reported() {
         let sample = |times| {
-            of(DeviceSample {
+            node_sample(DeviceSample {
                 errors: BTreeMap::from([(79, times)]),
-                ..device(DeviceCondition::Answers)
+                ..device(DeviceCondition::Responsive)
             })
         };
         let mut faults = Faults::default();
-        assert!(faults.look(&sample(1), Troubles::default(), |_| false, at(1)));
-        let mut faults = faults.of_before(at(899));
-        assert!(faults.look(&sample(1), Troubles::default(), |_| false, at(900)));
-        assert!(!faults.look(&sample(1), Troubles::default(), |_| false, at(901)));
+        assert!(faults.update(&sample(1), NodeProblems::default(), |_| false, at(1)));
+        let mut faults = faults.after_restart(at(899));
+        assert!(faults.update(&sample(1), NodeProblems::default(), |_| false, at(900)));
+        assert!(!faults.update(&sample(1), NodeProblems::default(), |_| false, at(901)));
     }
 
     #[test]
-    fn what_befell_a_device_explains_the_end_of_who_held_it_for_a_minute() {
+    fn fatal_fault_explains_exits_for_one_minute() {
         let mut faults = Faults::default();
         let sample = |errors: &[(u64, u64)]| {
-            of(DeviceSample {
+            node_sample(DeviceSample {
                 errors: errors.iter().copied().collect(),
-                ..device(DeviceCondition::Answers)
+                ..device(DeviceCondition::Responsive)
             })
         };
-        faults.look(&sample(&[(31, 1)]), Troubles::default(), |_| false, at(1));
+        faults.update(
+            &sample(&[(31, 1)]),
+            NodeProblems::default(),
+            |_| false,
+            at(1),
+        );
         // A program's own mistake.
         assert_eq!(faults.explain(&["GPU-1"], at(1)), None);
-        faults.look(
+        faults.update(
             &sample(&[(31, 1), (79, 1)]),
-            Troubles::default(),
+            NodeProblems::default(),
             |_| false,
             at(2),
         );
         let mut contained = Faults::default();
-        contained.look(&sample(&[(94, 1)]), Troubles::default(), |_| false, at(2));
+        contained.update(
+            &sample(&[(94, 1)]),
+            NodeProblems::default(),
+            |_| false,
+            at(2),
+        );
         assert!(contained.explain(&["GPU-1"], at(2)).is_some());
-        assert!(contained.told().all(|(fault, _)| !fault.needs_reset));
+        assert!(contained.reported().all(|(fault, _)| !fault.needs_reset));
         let explained = faults.explain(&["GPU-0", "GPU-1"], at(3));
-        assert!(explained.is_some_and(|why| why.starts_with("GPU-1: it fell off the bus")));
+        assert!(explained.is_some_and(|reason| reason.starts_with("GPU-1: it fell off the bus")));
         assert_eq!(faults.explain(&["GPU-2"], at(3)), None);
         assert_eq!(faults.explain(&["GPU-1"], at(62)), None);
         // Another one of the same burst.
-        contained.look(&sample(&[(94, 2)]), Troubles::default(), |_| false, at(50));
+        contained.update(
+            &sample(&[(94, 2)]),
+            NodeProblems::default(),
+            |_| false,
+            at(50),
+        );
         assert!(contained.explain(&["GPU-1"], at(70)).is_some());
     }
 
     #[test]
-    fn a_device_that_a_killed_run_still_holds_is_in_trouble() {
-        let hung = [Hung {
+    fn gpu_held_by_hung_process_is_faulty() {
+        let hung = [HungProcess {
             device: "GPU-1".to_owned(),
             key: "run-7-1-0".parse().unwrap(),
             process: 4711,
         }];
-        let troubles = Troubles {
+        let problems = NodeProblems {
             hung: &hung,
-            ..Troubles::default()
+            ..NodeProblems::default()
         };
-        let faults = seen(&Sample::default(), troubles, |_| false);
+        let faults = detect_faults(&Sample::default(), problems, |_| false);
         let fault = (faults[0].device.as_deref(), faults[0].name.as_str());
         assert_eq!(fault, (Some("GPU-1"), "driver"));
-        let words = &faults[0].words;
+        let message = &faults[0].words;
         assert!(
-            words.starts_with("process 4711 of run-7-1-0 was killed"),
-            "{words}"
+            message.starts_with("process 4711 of run-7-1-0 was killed"),
+            "{message}"
         );
     }
 
     #[test]
-    fn programs_of_the_node_that_cannot_be_used_are_faults_of_all_of_it() {
-        let troubles = Troubles {
+    fn driver_disk_and_docker_problems_are_node_wide_faults() {
+        let problems = NodeProblems {
             container_engine: Some("none answers"),
             container_toolkit: Some("it is too old"),
-            ..Troubles::default()
+            ..NodeProblems::default()
         };
         let sample = Sample {
-            driver_trouble: Some("its versions differ".to_owned()),
+            driver_problem: Some("its versions differ".to_owned()),
             missing_devices: 1,
             full_folder: Some("/var/lib/docker".into()),
             ..Sample::default()
         };
-        let faults = seen(&sample, troubles, |_| false);
-        let told = faults
+        let faults = detect_faults(&sample, problems, |_| false);
+        let reported = faults
             .iter()
             .map(|fault| (&fault.device, fault.name.as_str()));
         let expected = [
@@ -845,7 +869,7 @@ mod tests {
             "container-toolkit",
         ]
         .map(|name| (&None, name));
-        assert_eq!(told.collect::<Vec<_>>(), expected);
+        assert_eq!(reported.collect::<Vec<_>>(), expected);
         assert_eq!(faults[2].words, "its versions differ");
     }
 }

@@ -17,15 +17,15 @@ pub(super) enum Remedy {
 
 impl Remedy {
     /// What the driver itself asks for, by `nvmlDeviceGpuRecoveryAction_t` of nvml.h.
-    pub(super) fn asked_for(action: f64) -> Option<Self> {
+    pub(super) fn from_recovery_action(action: f64) -> Option<Self> {
         [(1.0, Self::Reset), (2.0, Self::Restart), (4.0, Self::Reset)]
             .into_iter()
             .find_map(|(number, remedy)| (number == action).then_some(remedy))
     }
 
-    pub(super) fn words(self, board: &str) -> String {
+    pub(super) fn instructions(self, board: &str) -> String {
         match self {
-            Self::Reset => reset(board),
+            Self::Reset => reset_instructions(board),
             Self::Restart => RESTART.to_owned(),
             Self::Wait => WAIT.to_owned(),
         }
@@ -34,7 +34,7 @@ impl Remedy {
 
 /// Nobody may have the board open meanwhile. With a lease of 30 s, what runs on the others is stopped 20 s after the agent at
 /// the earliest, and an agent may need half of that to start.
-pub(super) fn reset(board: &str) -> String {
+pub(super) fn reset_instructions(board: &str) -> String {
     format!(
         "reset it (nvidia-smi --gpu-reset -i {board}, with platform-agent stopped: drain the node before, or start it again \
          within 10 s) or restart the node"
@@ -42,7 +42,7 @@ pub(super) fn reset(board: &str) -> String {
 }
 
 /// Errors of a device itself, whatever ran there.
-pub(super) const ERRORS: [(u64, &str, Remedy); 17] = {
+pub(super) const FATAL_XIDS: [(u64, &str, Remedy); 17] = {
     use Remedy::{Reset, Restart, Wait};
     [
         (46, "it stopped working", Reset),

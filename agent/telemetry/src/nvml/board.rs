@@ -3,10 +3,10 @@
 use super::super::quantities::Quantity;
 use super::super::{DeviceCondition, DeviceSample};
 use super::raw;
-use crate::Unusable;
+use crate::UnusableGpu;
 use crate::model_names::shorten;
-use crate::sample::Observed;
-use agent_core::{Device, Wiring};
+use crate::sample::GpuProcess;
+use agent_core::{Device, DeviceTopology};
 use agent_host::info;
 use nvml_wrapper::Nvml;
 use nvml_wrapper::enum_wrappers::device::{Clock, PcieUtilCounter};
@@ -22,54 +22,54 @@ use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
 /// How long a board in trouble is left alone at most.
-const LONGEST_REST: Duration = Duration::from_secs(10);
+const MAX_RECOVERY_DELAY: Duration = Duration::from_secs(10);
 
-type Question<'nvml> = Box<dyn FnOnce(&Board<'nvml>) + Send + 'nvml>;
+type BoardQuery<'nvml> = Box<dyn FnOnce(&Board<'nvml>) + Send + 'nvml>;
 
 /// A board whose thread asks it what it is.
-pub(super) struct Opening<'nvml> {
-    questions: mpsc::Sender<Question<'nvml>>,
+pub(super) struct PendingBoard<'nvml> {
+    queries: mpsc::Sender<BoardQuery<'nvml>>,
     opened: mpsc::Receiver<Result<Arc<Board<'nvml>>, NvmlError>>,
 }
 
-impl<'nvml> Opening<'nvml> {
+impl<'nvml> PendingBoard<'nvml> {
     /// Begins with the board of this number. Whoever asks it something later waits for so long.
     pub(super) fn begin<'scope>(
         nvml: &'nvml Nvml,
         number: u32,
-        patience: Duration,
+        timeout: Duration,
         scope: &'scope Scope<'scope, 'nvml>,
     ) -> Self {
-        let (questions, asked) = mpsc::channel::<Question<'nvml>>();
-        let (found, opened) = mpsc::channel();
+        let (queries, query_receiver) = mpsc::channel::<BoardQuery<'nvml>>();
+        let (open_result, opened) = mpsc::channel();
         let thread = thread::Builder::new().name(format!("nvml-{number}"));
         let spawned = thread.spawn_scoped(scope, move || {
-            match Board::open(nvml, number, patience).map(Arc::new) {
+            match Board::open(nvml, number, timeout).map(Arc::new) {
                 Ok(board) => {
                     // Who opens it may have given up, and asks nothing then.
-                    let _ = found.send(Ok(Arc::clone(&board)));
-                    for question in asked {
-                        question(&board);
+                    let _ = open_result.send(Ok(Arc::clone(&board)));
+                    for query in query_receiver {
+                        query(&board);
                     }
                 }
                 Err(error) => {
-                    let _ = found.send(Err(error));
+                    let _ = open_result.send(Err(error));
                 }
             }
         });
         if let Err(error) = spawned {
             tracing::warn!(number, %error, "no thread for a device");
         }
-        Self { questions, opened }
+        Self { queries, opened }
     }
 
     /// The way to it, or why there is none by then.
-    pub(super) fn finish(self, until: Instant) -> Result<Line<'nvml>, NvmlError> {
-        let left = until.saturating_duration_since(Instant::now());
-        match self.opened.recv_timeout(left) {
-            Ok(Ok(board)) => Ok(Line {
+    pub(super) fn finish(self, deadline: Instant) -> Result<BoardWorker<'nvml>, NvmlError> {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        match self.opened.recv_timeout(remaining) {
+            Ok(Ok(board)) => Ok(BoardWorker {
                 board,
-                questions: self.questions,
+                queries: self.queries,
                 is_busy: Arc::default(),
             }),
             Ok(Err(error)) => Err(error),
@@ -79,39 +79,39 @@ impl<'nvml> Opening<'nvml> {
 }
 
 /// The way to a board's thread.
-pub(super) struct Line<'nvml> {
+pub(super) struct BoardWorker<'nvml> {
     pub(super) board: Arc<Board<'nvml>>,
-    questions: mpsc::Sender<Question<'nvml>>,
+    queries: mpsc::Sender<BoardQuery<'nvml>>,
     is_busy: Arc<AtomicBool>,
 }
 
-impl<'nvml> Line<'nvml> {
+impl<'nvml> BoardWorker<'nvml> {
     /// Whether the last answer is still to come.
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }
 
     /// Asks it, unless the last answer is still to come.
-    pub(super) fn ask<T: Send + 'nvml>(
+    pub(super) fn submit<T: Send + 'nvml>(
         &self,
-        question: impl FnOnce(&Board<'nvml>) -> T + Send + 'nvml,
+        query: impl FnOnce(&Board<'nvml>) -> T + Send + 'nvml,
     ) -> Option<mpsc::Receiver<T>> {
         if self.is_busy.swap(true, Ordering::Relaxed) {
             return None;
         }
         let is_busy = Arc::clone(&self.is_busy);
-        let (answer, answered) = mpsc::channel();
-        let question: Question<'nvml> = Box::new(move |board| {
-            let begun = Instant::now();
-            let found = question(board);
-            board.recover(begun.elapsed());
+        let (reply, response) = mpsc::channel();
+        let query: BoardQuery<'nvml> = Box::new(move |board| {
+            let started = Instant::now();
+            let result = query(board);
+            board.recover(started.elapsed());
             // Before the answer, for that may bring the next question.
             is_busy.store(false, Ordering::Relaxed);
             // Who asked may have given up.
-            let _ = answer.send(found);
+            let _ = reply.send(result);
         });
-        self.questions.send(question).ok()?;
-        Some(answered)
+        self.queries.send(query).ok()?;
+        Some(response)
     }
 }
 
@@ -122,50 +122,50 @@ pub(super) struct Board<'nvml> {
     pub(super) uuid: String,
     pub(super) handle: nvml_wrapper::Device<'nvml>,
     /// In MIG mode: power and errors, for instance, are its own and no instance's.
-    is_cut: bool,
+    is_mig: bool,
     /// What can be granted of it: itself, or its MIG instances.
-    pub(super) devices: Vec<Found<'nvml>>,
+    pub(super) devices: Vec<NvmlDevice<'nvml>>,
     /// Such as do not say what they are.
-    pub(super) unusable: Vec<Unusable>,
-    patience: Duration,
+    pub(super) unusable: Vec<UnusableGpu>,
+    timeout: Duration,
 }
 
 /// A grantable device.
-pub(super) struct Found<'nvml> {
+pub(super) struct NvmlDevice<'nvml> {
     pub(super) device: Device,
     /// It has no memory of its own.
     pub(super) is_integrated: bool,
     /// Absent: it is a whole board.
-    pub(super) instance: Option<raw::Instance>,
+    pub(super) instance: Option<raw::MigInstance>,
     pub(super) handle: nvml_wrapper::Device<'nvml>,
 }
 
 impl<'nvml> Board<'nvml> {
-    fn open(nvml: &'nvml Nvml, number: u32, patience: Duration) -> Result<Self, NvmlError> {
+    fn open(nvml: &'nvml Nvml, number: u32, timeout: Duration) -> Result<Self, NvmlError> {
         let handle = nvml.device_by_index(number)?;
         let uuid = handle.uuid()?;
-        let is_cut = handle.mig_mode().is_ok_and(|mode| mode.current == 1);
-        let handles: Vec<_> = if is_cut {
+        let is_mig = handle.mig_mode().is_ok_and(|mode| mode.current == 1);
+        let handles: Vec<_> = if is_mig {
             // Places of instances may be empty, so gaps are normal.
-            let places = 0..handle.mig_device_count().unwrap_or(0);
-            let instances = places.filter_map(|place| handle.mig_device_by_index(place).ok());
+            let slots = 0..handle.mig_device_count().unwrap_or(0);
+            let instances = slots.filter_map(|slot| handle.mig_device_by_index(slot).ok());
             instances.collect()
         } else {
             vec![nvml.device_by_index(number)?]
         };
         let mut unusable = Vec::new();
-        let devices: Vec<Found<'nvml>> = handles
+        let devices: Vec<NvmlDevice<'nvml>> = handles
             .into_iter()
             .filter_map(|handle| match describe(&handle) {
-                Ok((device, is_integrated)) => Some(Found {
+                Ok((device, is_integrated)) => Some(NvmlDevice {
                     device,
                     is_integrated,
-                    instance: is_cut.then(|| raw::Instance::of(&handle)).flatten(),
+                    instance: is_mig.then(|| raw::MigInstance::of(&handle)).flatten(),
                     handle,
                 }),
                 Err(error) => {
                     tracing::warn!(number, %error, "a device cannot be described and is left out");
-                    unusable.push(Unusable::of(number, &error));
+                    unusable.push(UnusableGpu::from_error(number, &error));
                     None
                 }
             })
@@ -174,44 +174,47 @@ impl<'nvml> Board<'nvml> {
             number,
             uuid,
             handle,
-            is_cut,
+            is_mig,
             unusable,
             devices,
-            patience,
+            timeout,
         })
     }
 
     /// Whether it is in MIG mode without an instance.
-    pub(super) fn is_uncut(&self) -> bool {
-        self.is_cut && self.devices.is_empty() && self.unusable.is_empty()
+    pub(super) fn is_mig_without_instances(&self) -> bool {
+        self.is_mig && self.devices.is_empty() && self.unusable.is_empty()
     }
 
     /// Its device with this id.
-    pub fn device(&self, id: &str) -> Option<&Found<'nvml>> {
-        self.devices.iter().find(|one| one.device.id == id)
+    pub fn device(&self, id: &str) -> Option<&NvmlDevice<'nvml>> {
+        self.devices.iter().find(|entry| entry.device.id == id)
     }
 
     /// After a question that took so long. A call to a board in trouble may last most of a minute, and hold up whoever else
     /// the driver serves: it is asked one thing now and then, until it is quick again.
     fn recover(&self, mut took: Duration) {
-        while took >= self.patience {
-            thread::sleep(took.min(LONGEST_REST));
-            let begun = Instant::now();
+        while took >= self.timeout {
+            thread::sleep(took.min(MAX_RECOVERY_DELAY));
+            let started = Instant::now();
             let _ = self.handle.memory_info();
-            took = begun.elapsed();
+            took = started.elapsed();
         }
     }
 
     /// One reading of all that it has.
     pub fn read(&self) -> Reading {
-        let of_board = match self.is_cut {
+        let board_values = match self.is_mig {
             true => readings(&self.handle),
             false => BTreeMap::new(),
         };
-        let sample = |one: &Found<'_>| {
-            let mut sample = one.sample(self.is_cut);
-            if self.is_cut && sample.condition == DeviceCondition::Answers {
-                for (quantity, value) in of_board.iter().filter(|(one, _)| !one.is_of_each()) {
+        let sample = |entry: &NvmlDevice<'_>| {
+            let mut sample = entry.sample(self.is_mig);
+            if self.is_mig && sample.condition == DeviceCondition::Responsive {
+                for (quantity, value) in board_values
+                    .iter()
+                    .filter(|(entry, _)| !entry.is_per_instance())
+                {
                     sample.values.entry(*quantity).or_insert(*value);
                 }
             }
@@ -222,30 +225,31 @@ impl<'nvml> Board<'nvml> {
         let lacks_fabric = raw::lacks_fabric(&self.handle);
         for device in &mut devices {
             device.lacks_fabric = lacks_fabric;
-            let mut there = processes.iter().filter(|one| one.device == device.device);
-            device.hides_memory = there.any(|one| one.memory_mib.is_none());
+            let mut on_device = processes
+                .iter()
+                .filter(|entry| entry.device == device.device);
+            device.lacks_process_memory = on_device.any(|entry| entry.memory_mib.is_none());
         }
         Reading { devices, processes }
     }
 
     /// The processes on some of its devices.
-    pub fn processes(&self, which: impl Fn(&str) -> bool) -> Vec<Observed> {
-        let found = self.devices.iter().filter(|one| which(&one.device.id));
-        found.flat_map(Found::processes).collect()
+    pub fn processes(&self, filter: impl Fn(&str) -> bool) -> Vec<GpuProcess> {
+        let found = self.devices.iter().filter(|entry| filter(&entry.device.id));
+        found.flat_map(NvmlDevice::processes).collect()
     }
 
     /// Has the driver hold a control group to so much memory of a device.
-    pub fn limit(&self, device: &str, control_group: &Path, limit_mib: u64) -> Result<(), String> {
+    pub fn limit(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String> {
         let found = self.device(device);
         let found = found.ok_or_else(|| format!("there is no device {device}"))?;
-        raw::limit_memory(&found.handle, control_group, limit_mib << 20)
-            .map_err(|error| error.to_string())
+        raw::limit_memory(&found.handle, cgroup, limit_mib << 20).map_err(|error| error.to_string())
     }
 }
 
-impl Found<'_> {
+impl NvmlDevice<'_> {
     /// What it can say of itself; what it does not support is absent.
-    fn sample(&self, is_slice: bool) -> DeviceSample {
+    fn sample(&self, is_mig_instance: bool) -> DeviceSample {
         use crate::Quantity as Q;
         let handle = &self.handle;
         let without = |condition| DeviceSample::without_readings(&self.device.id, condition);
@@ -259,46 +263,48 @@ impl Found<'_> {
             // an instance may have been cut anew.
             let known = handle.nvml().device_by_uuid(self.device.id.as_str());
             return without(match known {
-                Err(NvmlError::NotFound | NvmlError::GpuLost) if !is_slice => DeviceCondition::Lost,
-                _ => DeviceCondition::Silent,
+                Err(NvmlError::NotFound | NvmlError::GpuLost) if !is_mig_instance => {
+                    DeviceCondition::Lost
+                }
+                _ => DeviceCondition::Unresponsive,
             });
         }
         let memory = memory.ok();
         let mib = |of: fn(&nvml_wrapper::struct_wrappers::device::MemoryInfo) -> u64| {
             memory.as_ref().map(|memory| (of(memory) >> 20) as f64)
         };
-        let own = [
+        let memory_values = [
             (Q::MemoryTotal, mib(|memory| memory.total)),
             (Q::MemoryUsed, mib(|memory| memory.used)),
             (Q::MemoryReserved, mib(|memory| memory.reserved)),
             (Q::MemoryFree, mib(|memory| memory.free)),
         ];
-        let own = own.into_iter();
-        values.extend(own.filter_map(|(quantity, value)| Some((quantity, value?))));
+        let memory_values = memory_values.into_iter();
+        values.extend(memory_values.filter_map(|(quantity, value)| Some((quantity, value?))));
         DeviceSample {
             values,
             is_integrated: self.is_integrated,
-            ..without(DeviceCondition::Answers)
+            ..without(DeviceCondition::Responsive)
         }
     }
 
     /// Who is on it.
-    fn processes(&self) -> Vec<Observed> {
-        let mut found = self.on_it();
-        let told = found.values().filter_map(|(memory, _)| *memory).sum();
-        let mut untold = found.values_mut().filter(|(memory, _)| memory.is_none());
+    fn processes(&self) -> Vec<GpuProcess> {
+        let mut found = self.process_usage();
+        let known_bytes = found.values().filter_map(|(memory, _)| *memory).sum();
+        let mut unknown = found.values_mut().filter(|(memory, _)| memory.is_none());
         // Of one alone it is what the others leave, unless somebody has come or gone meanwhile.
-        if let (Some((memory, _)), None) = (untold.next(), untold.next()) {
+        if let (Some((memory, _)), None) = (unknown.next(), unknown.next()) {
             let used = self.handle.memory_info().ok().map(|memory| memory.used);
-            let rest = used.map(|used| used.saturating_sub(told));
+            let rest = used.map(|used| used.saturating_sub(known_bytes));
             *memory = rest;
-            if !self.on_it().keys().eq(found.keys()) {
-                found = self.on_it();
+            if !self.process_usage().keys().eq(found.keys()) {
+                found = self.process_usage();
             }
         }
         found
             .into_iter()
-            .map(|(process, (bytes, is_computing))| Observed {
+            .map(|(process, (bytes, is_computing))| GpuProcess {
                 device: self.device.id.clone(),
                 process,
                 memory_mib: bytes.map(|bytes| bytes >> 20),
@@ -309,7 +315,7 @@ impl Found<'_> {
 
     /// Its processes, how much memory each is said to hold, and whether it computes. One may draw and compute, and come
     /// through the MPS server; its memory is the same memory then.
-    fn on_it(&self) -> BTreeMap<u32, (Option<u64>, bool)> {
+    fn process_usage(&self) -> BTreeMap<u32, (Option<u64>, bool)> {
         let lists = [
             (raw::COMPUTE, true),
             (raw::MPS, true),
@@ -332,10 +338,11 @@ impl Found<'_> {
 fn readings(handle: &nvml_wrapper::Device<'_>) -> BTreeMap<Quantity, f64> {
     use crate::Quantity as Q;
     let rates = handle.utilization_rates().ok();
-    let whole = |value: Result<u32, NvmlError>| value.ok().map(f64::from);
+    let to_f64 = |value: Result<u32, NvmlError>| value.ok().map(f64::from);
     let links = raw::nvlink_bytes(handle);
     // Measured by the driver over 20 ms. Its counter of bytes has 32 bits, and may wrap ten times between two readings.
-    let pcie = |way| whole(handle.pcie_throughput(way)).map(|kilobytes| kilobytes * 1_000.0);
+    let pcie =
+        |direction| to_f64(handle.pcie_throughput(direction)).map(|kilobytes| kilobytes * 1_000.0);
     let mut values: BTreeMap<Q, f64> = [
         (Q::Utilization, rates.as_ref().map(|rates| rates.gpu.into())),
         (
@@ -344,11 +351,11 @@ fn readings(handle: &nvml_wrapper::Device<'_>) -> BTreeMap<Quantity, f64> {
         ),
         (
             Q::Power,
-            whole(handle.power_usage()).map(|milliwatts| milliwatts / 1_000.0),
+            to_f64(handle.power_usage()).map(|milliwatts| milliwatts / 1_000.0),
         ),
         (Q::Temperature, raw::temperature(handle).ok()),
-        (Q::SmClock, whole(handle.clock_info(Clock::SM))),
-        (Q::MemoryClock, whole(handle.clock_info(Clock::Memory))),
+        (Q::SmClock, to_f64(handle.clock_info(Clock::SM))),
+        (Q::MemoryClock, to_f64(handle.clock_info(Clock::Memory))),
         (
             Q::ThrottleReasons,
             raw::clock_event_reasons(handle)
@@ -372,17 +379,20 @@ fn readings(handle: &nvml_wrapper::Device<'_>) -> BTreeMap<Quantity, f64> {
 
 /// Everything that one call has.
 fn fields(handle: &nvml_wrapper::Device<'_>) -> Vec<(Quantity, f64)> {
-    let asked: Vec<(Quantity, FieldId)> = Quantity::ALL
+    let requested: Vec<(Quantity, FieldId)> = Quantity::ALL
         .iter()
-        .filter_map(|about| Some((about.quantity, FieldId(about.field?))))
+        .filter_map(|info| Some((info.quantity, FieldId(info.field?))))
         .collect();
-    let fields: Vec<FieldId> = asked.iter().map(|(_, field)| FieldId(field.0)).collect();
-    let answers = handle.field_values_for(&fields).unwrap_or_default();
-    asked
+    let fields: Vec<FieldId> = requested
+        .iter()
+        .map(|(_, field)| FieldId(field.0))
+        .collect();
+    let results = handle.field_values_for(&fields).unwrap_or_default();
+    requested
         .into_iter()
-        .zip(answers)
-        .filter_map(|((quantity, _), answer)| {
-            let value = match answer.ok()?.value.ok()? {
+        .zip(results)
+        .filter_map(|((quantity, _), result)| {
+            let value = match result.ok()?.value.ok()? {
                 SampleValue::F64(value) => value,
                 SampleValue::U32(value) => value.into(),
                 SampleValue::U64(value) => value as f64,
@@ -407,7 +417,7 @@ fn memory_bytes(process: &ProcessInfo) -> Option<u64> {
 fn describe(handle: &nvml_wrapper::Device<'_>) -> Result<(Device, bool), NvmlError> {
     let (memory_mib, is_integrated) = match handle.memory_info() {
         Ok(memory) => (memory.total >> 20, false),
-        Err(NvmlError::NotSupported) => (info::look().memory_mib, true),
+        Err(NvmlError::NotSupported) => (info::detect().memory_mib, true),
         Err(error) => return Err(error),
     };
     let device = Device {
@@ -416,7 +426,7 @@ fn describe(handle: &nvml_wrapper::Device<'_>) -> Result<(Device, bool), NvmlErr
         model: shorten(&handle.name()?, memory_mib),
         memory_mib,
         simulated: false,
-        wiring: Wiring::default(),
+        wiring: DeviceTopology::default(),
     };
     Ok((device, is_integrated))
 }
@@ -425,5 +435,5 @@ fn describe(handle: &nvml_wrapper::Device<'_>) -> Result<(Device, bool), NvmlErr
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Reading {
     pub(crate) devices: Vec<DeviceSample>,
-    pub(crate) processes: Vec<Observed>,
+    pub(crate) processes: Vec<GpuProcess>,
 }

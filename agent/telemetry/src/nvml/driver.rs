@@ -2,12 +2,12 @@
 
 use super::super::quantities::Quantity;
 use super::super::{DeviceCondition, DeviceSample};
-use super::board::{Board, Found, Line, Opening, Reading};
+use super::board::{Board, BoardWorker, NvmlDevice, PendingBoard, Reading};
 use super::raw;
-use crate::Unusable;
-use crate::sample::Observed;
-use crate::topology::{Nearness, wiring};
-use agent_core::{Device, MemoryCap, Wiring};
+use crate::UnusableGpu;
+use crate::sample::GpuProcess;
+use crate::topology::{PcieDistance, compute_topology};
+use agent_core::{Device, DeviceTopology, MemoryCap};
 use nvml_wrapper::Nvml;
 use nvml_wrapper::bitmasks::event::EventTypes;
 use nvml_wrapper::enum_wrappers::device::TopologyLevel;
@@ -20,44 +20,44 @@ use std::thread::Scope;
 use std::time::{Duration, Instant};
 
 /// Links a device may have: `NVML_NVLINK_MAX_LINKS` of nvml.h since driver 590.
-const MOST_LINKS: u32 = 36;
+const MAX_NVLINKS: u32 = 36;
 /// Events taken at a time: a board that tells of more has told enough.
-const MOST_EVENTS: usize = 256;
+const MAX_EVENTS_PER_SAMPLE: usize = 256;
 /// A board that would not tell of errors is asked to again after this.
-const LISTEN_AGAIN: Duration = Duration::from_secs(600);
+const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(600);
 /// Errors of memory that reached more than one program, whichever MIG instance the driver names.
-const UNCONTAINED: u64 = 95;
+const XID_UNCONTAINED: u64 = 95;
 
 /// An open driver.
 pub(super) struct Driver<'nvml> {
     nvml: &'nvml Nvml,
-    boards: Vec<Line<'nvml>>,
+    boards: Vec<BoardWorker<'nvml>>,
     /// What can be granted of them.
     devices: Vec<Device>,
     /// Absent while the driver tells of none.
     events: Option<EventSet<'nvml>>,
     /// UUIDs of boards that tell of none.
-    mute: BTreeSet<String>,
+    events_unsupported: BTreeSet<String>,
     /// Of those that would not say when the others were asked to tell, and when they are asked again.
-    unheard: BTreeMap<String, Instant>,
+    resubscribe_at: BTreeMap<String, Instant>,
     /// They could not be heard the last time.
-    is_deaf: bool,
+    event_poll_failed: bool,
     /// Critical errors that were told of, by device.
-    errors: BTreeMap<String, Errors>,
+    errors: BTreeMap<String, XidErrors>,
     /// Of all PCIe and NVLink traffic, by device: what it was at the last reading, and when that was.
     traffic: BTreeMap<(String, Quantity), (f64, Instant)>,
     /// How long a board has for an answer.
-    patience: Duration,
+    board_timeout: Duration,
     /// Boards that the driver offers, and why runs cannot have which.
     pub(super) board_count: usize,
-    pub(super) unusable: Vec<Unusable>,
+    pub(super) unusable: Vec<UnusableGpu>,
     /// Numbers of boards in MIG mode without an instance, by UUID.
-    pub(super) uncut: BTreeMap<String, u32>,
+    pub(super) empty_mig: BTreeMap<String, u32>,
 }
 
 /// Critical errors of a device.
 #[derive(Debug, Default)]
-struct Errors {
+struct XidErrors {
     last: u64,
     /// How often each was told of.
     counts: BTreeMap<u64, u64>,
@@ -67,36 +67,41 @@ impl<'nvml> Driver<'nvml> {
     /// Lists what there is. A board that does not say what it is cannot be offered, and is left out.
     pub(super) fn open<'scope>(
         nvml: &'nvml Nvml,
-        deadlines: Deadlines,
+        timeouts: NvmlTimeouts,
         scope: &'scope Scope<'scope, 'nvml>,
     ) -> Self {
-        let until = Instant::now() + deadlines.board;
-        let patience = deadlines.question / 2;
+        let deadline = Instant::now() + timeouts.board;
+        let board_timeout = timeouts.query / 2;
         let numbers = 0..nvml.device_count().unwrap_or(0);
         let opening: Vec<_> = numbers
-            .map(|number| (number, Opening::begin(nvml, number, patience, scope)))
+            .map(|number| {
+                (
+                    number,
+                    PendingBoard::begin(nvml, number, board_timeout, scope),
+                )
+            })
             .collect();
         let board_count = opening.len();
         let mut boards = Vec::new();
         let mut unusable = Vec::new();
         for (number, opening) in opening {
-            match opening.finish(until) {
-                Ok(line) => boards.push(line),
+            match opening.finish(deadline) {
+                Ok(worker) => boards.push(worker),
                 Err(error) => {
                     tracing::warn!(number, %error, "a device cannot be opened and is left out");
-                    unusable.push(Unusable::of(number, &error));
+                    unusable.push(UnusableGpu::from_error(number, &error));
                 }
             }
         }
-        let mut uncut = BTreeMap::new();
-        for Line { board, .. } in &boards {
+        let mut empty_mig = BTreeMap::new();
+        for BoardWorker { board, .. } in &boards {
             unusable.extend(board.unusable.iter().cloned());
-            if board.is_uncut() {
+            if board.is_mig_without_instances() {
                 tracing::warn!(
                     board = board.uuid,
                     "a device is in MIG mode, and cut into no instance"
                 );
-                uncut.insert(board.uuid.clone(), board.number);
+                empty_mig.insert(board.uuid.clone(), board.number);
             }
         }
         let devices = devices(nvml, &boards);
@@ -104,36 +109,36 @@ impl<'nvml> Driver<'nvml> {
             nvml,
             devices,
             events: None,
-            mute: BTreeSet::new(),
-            unheard: BTreeMap::new(),
-            is_deaf: false,
+            events_unsupported: BTreeSet::new(),
+            resubscribe_at: BTreeMap::new(),
+            event_poll_failed: false,
             boards,
             errors: BTreeMap::new(),
             traffic: BTreeMap::new(),
-            patience,
+            board_timeout,
             board_count,
             unusable,
-            uncut,
+            empty_mig,
         };
-        driver.listen();
+        driver.subscribe_to_xids();
         driver
     }
 
-    fn found(&self) -> impl Iterator<Item = (&Board<'nvml>, &Found<'nvml>)> {
-        let boards = self.boards.iter().map(|line| &*line.board);
+    fn nvml_devices(&self) -> impl Iterator<Item = (&Board<'nvml>, &NvmlDevice<'nvml>)> {
+        let boards = self.boards.iter().map(|worker| &*worker.board);
         boards.flat_map(|board| board.devices.iter().map(move |one| (board, one)))
     }
 
     /// UUID of the board that each device is, or is cut from.
     pub(super) fn boards(&self) -> BTreeMap<String, String> {
-        self.found()
+        self.nvml_devices()
             .map(|(board, one)| (one.device.id.clone(), board.uuid.clone()))
             .collect()
     }
 
     /// The number of each board, by UUID.
     pub(super) fn numbers(&self) -> BTreeMap<String, u32> {
-        let boards = self.boards.iter().map(|line| &line.board);
+        let boards = self.boards.iter().map(|worker| &worker.board);
         boards
             .map(|board| (board.uuid.clone(), board.number))
             .collect()
@@ -145,16 +150,16 @@ impl<'nvml> Driver<'nvml> {
 
     /// How each device keeps a workload to a part of its memory.
     pub(super) fn memory_caps(&self) -> BTreeMap<String, MemoryCap> {
-        let cap = |board: &Board<'_>, one: &Found<'_>| {
+        let cap = |board: &Board<'_>, one: &NvmlDevice<'_>| {
             if one.device.id != board.uuid {
                 MemoryCap::Slice
-            } else if !one.is_integrated && raw::limits_memory(&one.handle) {
+            } else if !one.is_integrated && raw::supports_memory_limits(&one.handle) {
                 MemoryCap::ControlGroup
             } else {
                 MemoryCap::Watch
             }
         };
-        self.found()
+        self.nvml_devices()
             .map(|(board, one)| (one.device.id.clone(), cap(board, one)))
             .collect()
     }
@@ -162,42 +167,42 @@ impl<'nvml> Driver<'nvml> {
     /// One reading of everything. Critical errors come first, and stay until somebody hears them: a board in trouble may
     /// never answer.
     pub(super) fn read(&mut self) -> Reading {
-        self.take_events();
-        let answers = self.ask(|_| true, |board| (board.read(), Instant::now()));
-        let is_heard = answers.iter().any(|(_, answer)| answer.is_some());
-        let mut whole = Reading::default();
-        for (board, answer) in answers {
-            let Some((mut reading, at)) = answer else {
-                let condition = match is_heard {
-                    true => DeviceCondition::Silent,
+        self.poll_xid_events();
+        let responses = self.query_boards(|_| true, |board| (board.read(), Instant::now()));
+        let any_responded = responses.iter().any(|(_, response)| response.is_some());
+        let mut combined = Reading::default();
+        for (board, response) in responses {
+            let Some((mut reading, at)) = response else {
+                let condition = match any_responded {
+                    true => DeviceCondition::Unresponsive,
                     false => DeviceCondition::Unknown,
                 };
                 let devices = board.devices.iter();
-                whole.devices.extend(
+                combined.devices.extend(
                     devices.map(|one| DeviceSample::without_readings(&one.device.id, condition)),
                 );
                 continue;
             };
             for device in &mut reading.devices {
-                self.tell_rates(device, at);
+                self.convert_to_rates(device, at);
             }
-            whole.devices.extend(reading.devices);
-            whole.processes.extend(reading.processes);
+            combined.devices.extend(reading.devices);
+            combined.processes.extend(reading.processes);
         }
-        for device in &mut whole.devices {
+        for device in &mut combined.devices {
             let Some(errors) = self.errors.get(&device.device) else {
                 continue;
             };
             device.errors = errors.counts.clone();
-            if device.condition == DeviceCondition::Answers {
+            if device.condition == DeviceCondition::Responsive {
                 device.values.insert(Quantity::LastXid, errors.last as f64);
             }
         }
-        whole
+        combined
     }
 
     /// The driver counts what went over its links, and boards are drawn of how much goes. The first reading says nothing.
-    fn tell_rates(&mut self, device: &mut DeviceSample, now: Instant) {
+    fn convert_to_rates(&mut self, device: &mut DeviceSample, now: Instant) {
         for quantity in Quantity::TRAFFIC {
             let Some(total) = device.values.remove(&quantity) else {
                 continue;
@@ -213,93 +218,93 @@ impl<'nvml> Driver<'nvml> {
     }
 
     /// The processes on some devices.
-    pub(super) fn processes(&self, devices: &BTreeSet<String>) -> Vec<Observed> {
-        let has_one = |board: &Board<'nvml>| {
+    pub(super) fn processes(&self, devices: &BTreeSet<String>) -> Vec<GpuProcess> {
+        let has_device = |board: &Board<'nvml>| {
             let mut own = board.devices.iter();
             own.any(|one| devices.contains(&one.device.id))
         };
-        let asked = devices.clone();
-        let answers = self.ask(has_one, move |board| {
-            board.processes(|device| asked.contains(device))
+        let selected = devices.clone();
+        let responses = self.query_boards(has_device, move |board| {
+            board.processes(|device| selected.contains(device))
         });
-        let found = answers.into_iter().filter_map(|(_, found)| found);
+        let found = responses.into_iter().filter_map(|(_, found)| found);
         found.flatten().collect()
     }
 
-    pub(super) fn limit(
-        &self,
-        device: &str,
-        control_group: &Path,
-        limit_mib: u64,
-    ) -> Result<(), String> {
-        let has_it = |board: &Board<'nvml>| board.device(device).is_some();
-        let (id, group) = (device.to_owned(), control_group.to_owned());
-        let mut answers = self.ask(has_it, move |board| board.limit(&id, &group, limit_mib));
-        let (_, answer) = answers
+    pub(super) fn limit(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String> {
+        let has_device = |board: &Board<'nvml>| board.device(device).is_some();
+        let (id, group) = (device.to_owned(), cgroup.to_owned());
+        let mut responses =
+            self.query_boards(has_device, move |board| board.limit(&id, &group, limit_mib));
+        let (_, response) = responses
             .pop()
             .ok_or_else(|| format!("there is no device {device}"))?;
-        answer.unwrap_or_else(|| Err("the device does not answer".to_owned()))
+        response.unwrap_or_else(|| Err("the device does not answer".to_owned()))
     }
 
     /// Asks boards all at once. One that does not answer in time is asked no more until it has.
-    fn ask<T: Send + 'nvml>(
+    fn query_boards<T: Send + 'nvml>(
         &self,
-        which: impl Fn(&Board<'nvml>) -> bool,
-        question: impl Fn(&Board<'nvml>) -> T + Clone + Send + 'nvml,
+        filter: impl Fn(&Board<'nvml>) -> bool,
+        query: impl Fn(&Board<'nvml>) -> T + Clone + Send + 'nvml,
     ) -> Vec<(Arc<Board<'nvml>>, Option<T>)> {
-        let until = Instant::now() + self.patience;
-        let lines = self.boards.iter().filter(|line| which(&line.board));
-        let asked: Vec<_> = lines
-            .map(|line| (Arc::clone(&line.board), line.ask(question.clone())))
+        let deadline = Instant::now() + self.board_timeout;
+        let workers = self.boards.iter().filter(|worker| filter(&worker.board));
+        let pending: Vec<_> = workers
+            .map(|worker| (Arc::clone(&worker.board), worker.submit(query.clone())))
             .collect();
-        let wait = |answered: mpsc::Receiver<T>| {
-            let left = until.saturating_duration_since(Instant::now());
-            answered.recv_timeout(left).ok()
+        let wait = |receiver: mpsc::Receiver<T>| {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            receiver.recv_timeout(remaining).ok()
         };
-        asked
+        pending
             .into_iter()
-            .map(|(board, answered)| (board, answered.and_then(wait)))
+            .map(|(board, receiver)| (board, receiver.and_then(wait)))
             .collect()
     }
 
     /// Asks to be told of critical errors, by all boards that can and are not busy with an old question. One that refuses
     /// ends the whole set: it is begun again without that.
-    fn listen(&mut self) {
+    fn subscribe_to_xids(&mut self) {
         const ERRORS: EventTypes = EventTypes::CRITICAL_XID_ERROR;
         let now = Instant::now();
         self.events = None;
-        self.unheard.retain(|_, at| *at > now);
-        let mut able = Vec::new();
-        for line in &self.boards {
-            let board = &*line.board;
-            if self.mute.contains(&board.uuid) || self.unheard.contains_key(&board.uuid) {
+        self.resubscribe_at.retain(|_, at| *at > now);
+        let mut supported = Vec::new();
+        for worker in &self.boards {
+            let board = &*worker.board;
+            if self.events_unsupported.contains(&board.uuid)
+                || self.resubscribe_at.contains_key(&board.uuid)
+            {
                 continue;
             }
-            if line.is_busy() {
-                self.unheard.insert(board.uuid.clone(), now);
+            if worker.is_busy() {
+                self.resubscribe_at.insert(board.uuid.clone(), now);
                 continue;
             }
             match board.handle.supported_event_types() {
-                Ok(told) if told.contains(ERRORS) => able.push(board),
+                Ok(types) if types.contains(ERRORS) => supported.push(board),
                 Ok(_) | Err(NvmlError::NotSupported) => {
-                    self.mute.insert(board.uuid.clone());
+                    self.events_unsupported.insert(board.uuid.clone());
                 }
                 Err(_) => {
-                    self.unheard.insert(board.uuid.clone(), now + LISTEN_AGAIN);
+                    self.resubscribe_at
+                        .insert(board.uuid.clone(), now + RESUBSCRIBE_DELAY);
                 }
             }
         }
-        'anew: while !able.is_empty() {
+        'anew: while !supported.is_empty() {
             let Ok(mut events) = self.nvml.create_event_set() else {
                 return;
             };
-            for (place, board) in able.iter().enumerate() {
+            for (position, board) in supported.iter().enumerate() {
                 match board.handle.register_events(ERRORS, events) {
-                    Ok(with_it) => events = with_it,
+                    Ok(extended) => events = extended,
                     Err(error) => {
                         tracing::warn!(board = board.uuid, %error, "critical errors of a device are not told of");
-                        self.unheard.insert(board.uuid.clone(), now + LISTEN_AGAIN);
-                        able.remove(place);
+                        self.resubscribe_at
+                            .insert(board.uuid.clone(), now + RESUBSCRIBE_DELAY);
+                        supported.remove(position);
                         continue 'anew;
                     }
                 }
@@ -309,42 +314,46 @@ impl<'nvml> Driver<'nvml> {
         }
     }
 
-    fn take_events(&mut self) {
+    fn poll_xid_events(&mut self) {
         if self.events.is_none() {
-            self.listen();
+            self.subscribe_to_xids();
         }
         let Some(events) = &self.events else { return };
-        for _ in 0..MOST_EVENTS {
-            let told = match raw::next_error(events) {
-                Ok(told) => told,
+        for _ in 0..MAX_EVENTS_PER_SAMPLE {
+            let event = match raw::next_xid_event(events) {
+                Ok(event) => event,
                 Err(NvmlError::Timeout) => {
-                    self.is_deaf = false;
-                    let mut lines = self.boards.iter().filter(|line| !line.is_busy());
+                    self.event_poll_failed = false;
+                    let mut workers = self.boards.iter().filter(|worker| !worker.is_busy());
                     let is_due = |at: &Instant| *at <= Instant::now();
-                    if lines.any(|line| self.unheard.get(&line.board.uuid).is_some_and(is_due)) {
-                        self.listen();
+                    if workers.any(|worker| {
+                        self.resubscribe_at
+                            .get(&worker.board.uuid)
+                            .is_some_and(is_due)
+                    }) {
+                        self.subscribe_to_xids();
                     }
                     return;
                 }
                 Err(error) => {
                     // As where a board is lost: the next set is without it.
-                    if !std::mem::replace(&mut self.is_deaf, true) {
+                    if !std::mem::replace(&mut self.event_poll_failed, true) {
                         tracing::warn!(%error, "critical errors of devices cannot be heard, and are asked for anew");
                     }
                     self.events = None;
                     return;
                 }
             };
-            let raw::Told { xid, instance, .. } = told;
-            let board = board_of(&self.boards, &told.board);
+            let raw::XidEvent { xid, instance, .. } = event;
+            let board = board_of(&self.boards, &event.board);
             let uuid = board.map(|board| &board.uuid);
             tracing::warn!(board = ?uuid, ?instance, xid, "the driver tells of a critical error");
-            let is_hit = |one: &&Found<'_>| match (one.instance, instance) {
-                (Some(own), Some(named)) if xid != UNCONTAINED => own.is_of(named),
+            let is_affected = |one: &&NvmlDevice<'_>| match (one.instance, instance) {
+                (Some(own), Some(named)) if xid != XID_UNCONTAINED => own.is_within(named),
                 _ => true,
             };
             let devices = board.into_iter().flat_map(|board| &board.devices);
-            for one in devices.filter(is_hit) {
+            for one in devices.filter(is_affected) {
                 let errors = self.errors.entry(one.device.id.clone()).or_default();
                 errors.last = xid;
                 *errors.counts.entry(xid).or_default() += 1;
@@ -355,25 +364,28 @@ impl<'nvml> Driver<'nvml> {
 
 /// The board that the driver speaks of. One in trouble may not say which it is, or never end saying so.
 fn board_of<'a, 'nvml>(
-    boards: &'a [Line<'nvml>],
-    told: &nvml_wrapper::Device<'_>,
+    boards: &'a [BoardWorker<'nvml>],
+    handle: &nvml_wrapper::Device<'_>,
 ) -> Option<&'a Board<'nvml>> {
-    let mut boards = boards.iter().map(|line| &*line.board);
+    let mut boards = boards.iter().map(|worker| &*worker.board);
     let same = boards
         .clone()
-        .find(|board| raw::is_same(&board.handle, told));
+        .find(|board| raw::is_same(&board.handle, handle));
     same.or_else(|| {
-        let uuid = told.uuid().ok()?;
+        let uuid = handle.uuid().ok()?;
         boards.find(|board| board.uuid == uuid)
     })
 }
 
 /// What can be granted of all boards, with what only all together know.
-fn devices(nvml: &Nvml, boards: &[Line<'_>]) -> Vec<Device> {
-    let found: Vec<&Found<'_>> = boards.iter().flat_map(|line| &line.board.devices).collect();
+fn devices(nvml: &Nvml, boards: &[BoardWorker<'_>]) -> Vec<Device> {
+    let found: Vec<&NvmlDevice<'_>> = boards
+        .iter()
+        .flat_map(|worker| &worker.board.devices)
+        .collect();
     let handles: Vec<_> = found.iter().map(|one| &one.handle).collect();
-    let wirings = wired(nvml, &handles);
-    let each = found.iter().zip(wirings).zip(0..);
+    let topologies = read_topology(nvml, &handles);
+    let each = found.iter().zip(topologies).zip(0..);
     each.map(|((one, wiring), index)| Device {
         index,
         wiring,
@@ -383,7 +395,7 @@ fn devices(nvml: &Nvml, boards: &[Line<'_>]) -> Vec<Device> {
 }
 
 /// What the driver says of the ways between devices. MIG instances and old drivers do not answer: unknown.
-fn wired(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<Wiring> {
+fn read_topology(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<DeviceTopology> {
     let addresses: Vec<String> = devices
         .iter()
         .map(|device| device.pci_info().map(|at| at.bus_id).unwrap_or_default())
@@ -391,33 +403,33 @@ fn wired(nvml: &Nvml, devices: &[&nvml_wrapper::Device<'_>]) -> Vec<Wiring> {
     let links: Vec<Vec<String>> = devices
         .iter()
         .map(|device| {
-            (0..MOST_LINKS)
+            (0..MAX_NVLINKS)
                 .map(|link| device.link_wrapper_for(link))
                 .filter(|link| link.is_active().unwrap_or(false))
                 .filter_map(|link| Some(link.remote_pci_info().ok()?.bus_id))
                 .collect()
         })
         .collect();
-    wiring(&addresses, &links, |one, other| {
+    compute_topology(&addresses, &links, |one, other| {
         // The call consumes the other device, so that is opened once more.
         let other = nvml.device_by_uuid(devices[other].uuid().ok()?).ok()?;
         let level = devices[one].topology_common_ancestor(other).ok()?;
         Some(match level {
-            TopologyLevel::Internal | TopologyLevel::Single => Nearness::Switch,
+            TopologyLevel::Internal | TopologyLevel::Single => PcieDistance::Switch,
             TopologyLevel::Multiple | TopologyLevel::HostBridge | TopologyLevel::Node => {
-                Nearness::NumaNode
+                PcieDistance::NumaNode
             }
-            TopologyLevel::System => Nearness::Machine,
+            TopologyLevel::System => PcieDistance::Machine,
         })
     })
 }
 
 /// How long an answer may take.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Deadlines {
+pub(crate) struct NvmlTimeouts {
     pub(super) open: Duration,
     /// For a board to be opened.
     pub(super) board: Duration,
     /// Of which a board has half, so that the others are told in time.
-    pub(super) question: Duration,
+    pub(super) query: Duration,
 }

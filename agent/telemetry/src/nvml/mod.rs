@@ -11,12 +11,12 @@ mod raw;
 mod tests;
 
 use super::{DeviceCondition, DeviceSample};
-use crate::Unusable;
-use crate::sample::Observed;
+use crate::UnusableGpu;
+use crate::sample::GpuProcess;
 use agent_core::{Device, MemoryCap};
 use agent_host::boot_state;
 use board::Reading;
-use driver::{Deadlines, Driver};
+use driver::{Driver, NvmlTimeouts};
 use nvml_wrapper::error::NvmlError;
 use nvml_wrapper::{Nvml, cuda_driver_version_major, cuda_driver_version_minor};
 use serde::{Deserialize, Serialize};
@@ -29,27 +29,27 @@ use std::time::Duration;
 use std::{fs, thread};
 
 /// Loading the library may wake a sleeping driver, which takes seconds for each device.
-const OPEN_DEADLINE: Duration = Duration::from_secs(30);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Where it is known which devices there are: runs are held on to by a lease, which the agent has to renew meanwhile.
-const OPEN_AGAIN_DEADLINE: Duration = Duration::from_secs(12);
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(12);
 /// A healthy driver answers all questions of a sample in less than a tenth of a second.
-const SAMPLE_DEADLINE: Duration = Duration::from_secs(8);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 /// A library that is being upgraded is there again within minutes.
-const LOAD_AGAIN: Duration = Duration::from_secs(10);
-const MISMATCH: &str = "the NVIDIA driver in the kernel and its library are of two versions, as after an upgrade: \
+const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
+const VERSION_MISMATCH: &str = "the NVIDIA driver in the kernel and its library are of two versions, as after an upgrade: \
                         restart the node";
 /// Version of the driver in the kernel.
-const KERNEL_VERSION: &str = "/sys/module/nvidia/version";
+const KERNEL_DRIVER_VERSION_PATH: &str = "/sys/module/nvidia/version";
 
 /// Where it lists the boards that it has taken, each with a folder.
-const TAKEN: &str = "/proc/driver/nvidia/gpus";
+const BOUND_GPUS_PATH: &str = "/proc/driver/nvidia/gpus";
 
 /// As PCI numbers makers, and its classes for what draws (VGA) and what computes alone (3D).
-const NVIDIA: &str = "0x10de";
-const DISPLAYS: [&str; 2] = ["0x0300", "0x0302"];
+const PCI_VENDOR_NVIDIA: &str = "0x10de";
+const PCI_GPU_CLASSES: [&str; 2] = ["0x0300", "0x0302"];
 
 /// Which devices there were: runs may hold them still while the driver does not answer.
-const DEVICES: &str = "devices.json";
+const INVENTORY_FILE: &str = "devices.json";
 
 /// Where the library is: drivers install the first, development packages the second.
 const LIBRARIES: [&str; 2] = ["libnvidia-ml.so.1", "libnvidia-ml.so"];
@@ -74,25 +74,25 @@ struct Inventory {
     uncut: BTreeSet<String>,
     /// Why runs cannot have which of them, as far as the driver says; each reason once.
     #[serde(default)]
-    unusable: BTreeSet<Unusable>,
+    unusable: BTreeSet<UnusableGpu>,
 }
 
 /// What is known where there are no devices.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct NoDevices {
     /// Why there are none though there should be, and what to do.
-    pub(super) trouble: Option<String>,
+    pub(super) problem: Option<String>,
     /// Of the driver, if one answers.
     pub(super) driver_version: String,
     /// Boards that it knows, and that are of no use.
     pub(super) missing: usize,
-    pub(super) unusable: BTreeSet<Unusable>,
+    pub(super) unusable: BTreeSet<UnusableGpu>,
 }
 
 impl From<String> for NoDevices {
-    fn from(trouble: String) -> Self {
+    fn from(problem: String) -> Self {
         Self {
-            trouble: Some(trouble),
+            problem: Some(problem),
             ..Self::default()
         }
     }
@@ -105,35 +105,40 @@ impl Inventory {
 
     /// With the boards that were there earlier in this boot and do not say now what they are: runs may hold them. A
     /// device keeps its index.
-    fn with(mut self, before: Inventory) -> Self {
+    fn merge_cached(mut self, cached: Inventory) -> Self {
         if self.missing == 0 {
             return self;
         }
-        let is_silent = |device: &Device| {
-            let board = before.boards.get(&device.id);
+        let is_unresponsive = |device: &Device| {
+            let board = cached.boards.get(&device.id);
             let is_here = |board: &String| {
                 self.uncut.contains(board) || self.boards.values().any(|found| found == board)
             };
             board.is_some_and(|board| !is_here(board))
         };
-        let known = before.devices.iter();
-        let indexes: BTreeMap<&str, u32> = known.map(|one| (one.id.as_str(), one.index)).collect();
-        let silent = before.devices.iter().filter(|device| is_silent(device));
-        let silent: Vec<Device> = silent.cloned().collect();
-        let kept = self.devices.iter().chain(&silent);
-        let kept = kept.filter_map(|device| indexes.get(device.id.as_str()));
-        let taken: BTreeSet<u32> = kept.copied().collect();
-        let mut free = (0..).filter(|index| !taken.contains(index));
+        let known = cached.devices.iter();
+        let indexes: BTreeMap<&str, u32> = known
+            .map(|entry| (entry.id.as_str(), entry.index))
+            .collect();
+        let unresponsive = cached
+            .devices
+            .iter()
+            .filter(|device| is_unresponsive(device));
+        let unresponsive: Vec<Device> = unresponsive.cloned().collect();
+        let retained = self.devices.iter().chain(&unresponsive);
+        let retained = retained.filter_map(|device| indexes.get(device.id.as_str()));
+        let used: BTreeSet<u32> = retained.copied().collect();
+        let mut free = (0..).filter(|index| !used.contains(index));
         for device in &mut self.devices {
             let known = indexes.get(device.id.as_str()).copied();
             device.index = known.or_else(|| free.next()).unwrap_or(device.index);
         }
-        for device in silent {
-            if let Some(cap) = before.memory_caps.get(&device.id) {
+        for device in unresponsive {
+            if let Some(cap) = cached.memory_caps.get(&device.id) {
                 self.memory_caps.insert(device.id.clone(), *cap);
             }
-            if let Some(board) = before.boards.get(&device.id) {
-                if let Some(number) = before.numbers.get(board) {
+            if let Some(board) = cached.boards.get(&device.id) {
+                if let Some(number) = cached.numbers.get(board) {
                     self.numbers.insert(board.clone(), *number);
                 }
                 self.boards.insert(device.id.clone(), board.clone());
@@ -145,36 +150,36 @@ impl Inventory {
     }
 }
 
-type Question = Box<dyn for<'nvml> FnOnce(&mut Driver<'nvml>) + Send>;
+type DriverQuery = Box<dyn for<'nvml> FnOnce(&mut Driver<'nvml>) + Send>;
 
 #[derive(Debug)]
-struct Line {
-    questions: mpsc::Sender<Question>,
+struct DriverWorker {
+    queries: mpsc::Sender<DriverQuery>,
     /// Says when the question is over whose deadline has passed.
     overdue: Option<mpsc::Receiver<()>>,
     /// Why it could not be opened, until it answers.
-    trouble: Option<String>,
+    problem: Option<String>,
 }
 
 /// The thread that speaks to the driver, and what it found first.
 #[derive(Debug)]
 pub(super) struct NvmlThread {
     inventory: Inventory,
-    line: Mutex<Line>,
-    deadline: Duration,
+    worker: Mutex<DriverWorker>,
+    timeout: Duration,
     /// The file that is loaded.
     library: Option<PathBuf>,
-    taken: Taken,
+    bound_gpus: BoundGpus,
 }
 
 /// The boards that the kernel's driver had taken when the library was opened, which hears of no further ones.
 #[derive(Debug)]
-struct Taken {
+struct BoundGpus {
     folder: PathBuf,
     count: usize,
 }
 
-impl Taken {
+impl BoundGpus {
     fn now(folder: &Path) -> Self {
         Self {
             folder: folder.to_owned(),
@@ -194,22 +199,22 @@ impl NvmlThread {
     /// # Errors
     ///
     /// There is no library, or no device that runs could have.
-    pub(super) fn open(kept: Option<&Path>) -> Result<Self, NoDevices> {
-        let before = kept.and_then(|folder| boot_state::read(folder, DEVICES));
-        let open = match before {
-            Some(_) => OPEN_AGAIN_DEADLINE,
-            None => OPEN_DEADLINE,
+    pub(super) fn open(cache_folder: Option<&Path>) -> Result<Self, NoDevices> {
+        let cached = cache_folder.and_then(|folder| boot_state::read(folder, INVENTORY_FILE));
+        let open = match cached {
+            Some(_) => REOPEN_TIMEOUT,
+            None => OPEN_TIMEOUT,
         };
-        let deadlines = Deadlines {
+        let timeouts = NvmlTimeouts {
             open,
             // Where one hangs, the others are known in time.
             board: open * 5 / 6,
-            question: SAMPLE_DEADLINE,
+            query: QUERY_TIMEOUT,
         };
         let libraries = LIBRARIES.map(OsString::from).into();
-        let opened = Self::open_from(libraries, deadlines, before, boards_in_machine())?;
-        if let Some(folder) = kept
-            && let Err(error) = boot_state::write(folder, DEVICES, &opened.inventory)
+        let opened = Self::open_from(libraries, timeouts, cached, pci_gpu_count())?;
+        if let Some(folder) = cache_folder
+            && let Err(error) = boot_state::write(folder, INVENTORY_FILE, &opened.inventory)
         {
             tracing::warn!(%error, "cannot write down which devices there are");
         }
@@ -219,26 +224,35 @@ impl NvmlThread {
     /// The first of these libraries that loads.
     fn open_from(
         libraries: Vec<OsString>,
-        deadlines: Deadlines,
-        before: Option<Inventory>,
-        in_machine: usize,
+        timeouts: NvmlTimeouts,
+        cached: Option<Inventory>,
+        pci_count: usize,
     ) -> Result<Self, NoDevices> {
-        let taken = Taken::now(Path::new(TAKEN));
-        let (questions, asked) = mpsc::channel();
+        let bound_gpus = BoundGpus::now(Path::new(BOUND_GPUS_PATH));
+        let (queries, query_receiver) = mpsc::channel();
         let (found, inventory) = mpsc::channel();
         let (opened, is_open) = mpsc::channel();
         let spawned = thread::Builder::new()
             .name("nvml".to_owned())
-            .spawn(move || serve(&libraries, in_machine, deadlines, &found, opened, &asked));
+            .spawn(move || {
+                serve(
+                    &libraries,
+                    pci_count,
+                    timeouts,
+                    &found,
+                    opened,
+                    &query_receiver,
+                )
+            });
         if let Err(error) = spawned {
             return Err(format!("its devices cannot be read: {error}").into());
         }
-        let (inventory, overdue, trouble) = match inventory.recv_timeout(deadlines.open) {
+        let (inventory, overdue, problem) = match inventory.recv_timeout(timeouts.open) {
             Ok(Ok(inventory)) => {
-                let inventory = inventory.with(before.unwrap_or_default());
+                let inventory = inventory.merge_cached(cached.unwrap_or_default());
                 if inventory.devices.is_empty() {
                     return Err(NoDevices {
-                        trouble: None,
+                        problem: None,
                         missing: inventory.missing(),
                         driver_version: inventory.driver_version,
                         unusable: inventory.unusable,
@@ -247,47 +261,47 @@ impl NvmlThread {
                 (inventory, None, None)
             }
             Ok(Err(error))
-                if before.is_none() && !matches!(error, NvmlError::LibRmVersionMismatch) =>
+                if cached.is_none() && !matches!(error, NvmlError::LibRmVersionMismatch) =>
             {
                 tracing::info!(%error, "no NVIDIA driver answers; this node has no devices");
                 return Err(NoDevices::default());
             }
             no_inventory => {
-                let trouble = match no_inventory {
-                    Ok(Err(NvmlError::LibRmVersionMismatch)) => MISMATCH.to_owned(),
+                let problem = match no_inventory {
+                    Ok(Err(NvmlError::LibRmVersionMismatch)) => VERSION_MISMATCH.to_owned(),
                     Ok(Err(error)) => format!(
                         "the NVIDIA driver cannot be used any more ({error}): see dmesg, or wait for its upgrade to end"
                     ),
                     Ok(Ok(_)) | Err(_) => format!(
                         "the NVIDIA driver did not answer within {} s: see dmesg and nvidia-smi, then restart the agent",
-                        deadlines.open.as_secs()
+                        timeouts.open.as_secs()
                     ),
                 };
-                match before {
-                    Some(before) => (before, Some(is_open), Some(trouble)),
-                    None => return Err(trouble.into()),
+                match cached {
+                    Some(cached) => (cached, Some(is_open), Some(problem)),
+                    None => return Err(problem.into()),
                 }
             }
         };
         Ok(Self {
             inventory,
-            line: Mutex::new(Line {
-                questions,
+            worker: Mutex::new(DriverWorker {
+                queries,
                 overdue,
-                trouble,
+                problem,
             }),
-            deadline: deadlines.question,
-            library: loaded(),
-            taken,
+            timeout: timeouts.query,
+            library: loaded_library_path(),
+            bound_gpus,
         })
     }
 
     /// Why programs that start now cannot use the devices, and what to do.
-    pub(super) fn trouble(&self) -> Option<String> {
-        let line = self.line.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn problem(&self) -> Option<String> {
+        let worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner);
         let is_replaced = || self.library.as_deref().is_some_and(is_replaced);
-        let trouble = line.trouble.clone();
-        trouble.or_else(|| is_replaced().then(|| MISMATCH.to_owned()))
+        let problem = worker.problem.clone();
+        problem.or_else(|| is_replaced().then(|| VERSION_MISMATCH.to_owned()))
     }
 
     pub(super) fn missing(&self) -> usize {
@@ -295,18 +309,18 @@ impl NvmlThread {
     }
 
     /// Why runs cannot have which of the boards.
-    pub(super) fn unusable(&self) -> &BTreeSet<Unusable> {
+    pub(super) fn unusable(&self) -> &BTreeSet<UnusableGpu> {
         &self.inventory.unusable
     }
 
     /// Whether a driver hangs that somebody has asked: another question would hang, too.
     pub(super) fn is_stuck() -> bool {
-        ASKING.load(Ordering::Relaxed) > 0
+        NVML_THREADS.load(Ordering::Relaxed) > 0
     }
 
     /// Whether there are boards that were not when the library was opened.
-    pub(super) fn offers_more(&self) -> bool {
-        self.taken.has_grown()
+    pub(super) fn has_new_devices(&self) -> bool {
+        self.bound_gpus.has_grown()
     }
 
     pub(super) fn devices(&self) -> &[Device] {
@@ -320,7 +334,7 @@ impl NvmlThread {
             .boards
             .iter()
             .any(|(device, board)| device != board);
-        if has_mig || self.missing() > 0 || self.trouble().is_some() {
+        if has_mig || self.missing() > 0 || self.problem().is_some() {
             return BTreeMap::new();
         }
         self.inventory.numbers.clone()
@@ -336,13 +350,21 @@ impl NvmlThread {
 
     /// One reading; none while the driver hangs.
     pub(super) fn read(&self) -> Option<Reading> {
-        let mut reading = self.ask(|driver| driver.read())?;
+        let mut reading = self.run_query(|driver| driver.read())?;
         let devices = self.devices().iter();
-        let is_read = |device: &&Device| reading.devices.iter().any(|one| one.device == device.id);
-        let silent: Vec<_> = devices.filter(|device| !is_read(device)).collect();
-        let unknown =
-            |device: &Device| DeviceSample::without_readings(&device.id, DeviceCondition::Silent);
-        reading.devices.extend(silent.into_iter().map(unknown));
+        let is_read = |device: &&Device| {
+            reading
+                .devices
+                .iter()
+                .any(|entry| entry.device == device.id)
+        };
+        let unresponsive: Vec<_> = devices.filter(|device| !is_read(device)).collect();
+        let unknown = |device: &Device| {
+            DeviceSample::without_readings(&device.id, DeviceCondition::Unresponsive)
+        };
+        reading
+            .devices
+            .extend(unresponsive.into_iter().map(unknown));
         for device in &mut reading.devices {
             let board = self.inventory.boards.get(&device.device);
             device.board_number = board.and_then(|uuid| self.inventory.numbers.get(uuid).copied());
@@ -352,8 +374,8 @@ impl NvmlThread {
     }
 
     /// Who holds how much memory of these devices; none while the driver hangs.
-    pub(super) fn processes(&self, devices: BTreeSet<String>) -> Option<Vec<Observed>> {
-        self.ask(move |driver| driver.processes(&devices))
+    pub(super) fn processes(&self, devices: BTreeSet<String>) -> Option<Vec<GpuProcess>> {
+        self.run_query(move |driver| driver.processes(&devices))
     }
 
     /// Has the driver refuse the processes of a control group more than so much memory of a device.
@@ -364,44 +386,44 @@ impl NvmlThread {
     pub(super) fn limit(
         &self,
         device: String,
-        control_group: PathBuf,
+        cgroup: PathBuf,
         limit_mib: u64,
     ) -> Result<(), String> {
-        self.ask(move |driver| driver.limit(&device, &control_group, limit_mib))
+        self.run_query(move |driver| driver.limit(&device, &cgroup, limit_mib))
             .unwrap_or_else(|| Err("the driver does not answer".to_owned()))
     }
 
-    fn ask<T: Send + 'static>(
+    fn run_query<T: Send + 'static>(
         &self,
-        question: impl for<'nvml> FnOnce(&mut Driver<'nvml>) -> T + Send + 'static,
+        query: impl for<'nvml> FnOnce(&mut Driver<'nvml>) -> T + Send + 'static,
     ) -> Option<T> {
-        let mut line = self.line.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(overdue) = &line.overdue {
+        let mut worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(overdue) = &worker.overdue {
             if overdue.try_recv() == Err(mpsc::TryRecvError::Empty) {
                 return None;
             }
             // Its late answer was an old one, and nobody has it.
-            line.overdue = None;
+            worker.overdue = None;
         }
-        let (answer, answered) = mpsc::channel();
-        let (over, is_over) = mpsc::channel();
-        let question: Question = Box::new(move |driver| {
+        let (reply, response) = mpsc::channel();
+        let (done, done_receiver) = mpsc::channel();
+        let query: DriverQuery = Box::new(move |driver| {
             // Who asked may have given up.
-            let _ = answer.send(question(driver));
-            let _ = over.send(());
+            let _ = reply.send(query(driver));
+            let _ = done.send(());
         });
-        line.questions.send(question).ok()?;
-        match answered.recv_timeout(self.deadline) {
-            Ok(answer) => {
-                line.trouble = None;
-                Some(answer)
+        worker.queries.send(query).ok()?;
+        match response.recv_timeout(self.timeout) {
+            Ok(reply) => {
+                worker.problem = None;
+                Some(reply)
             }
             Err(_) => {
                 tracing::warn!(
                     "the NVIDIA driver did not answer within {:?}; its devices are unknown until it does",
-                    self.deadline
+                    self.timeout
                 );
-                line.overdue = Some(is_over);
+                worker.overdue = Some(done_receiver);
                 None
             }
         }
@@ -409,33 +431,33 @@ impl NvmlThread {
 }
 
 /// Threads of this process that have a driver open, or wait for one.
-static ASKING: AtomicUsize = AtomicUsize::new(0);
+static NVML_THREADS: AtomicUsize = AtomicUsize::new(0);
 
-struct Asking;
+struct ThreadCountGuard;
 
-impl Asking {
+impl ThreadCountGuard {
     fn begin() -> Self {
-        ASKING.fetch_add(1, Ordering::Relaxed);
+        NVML_THREADS.fetch_add(1, Ordering::Relaxed);
         Self
     }
 }
 
-impl Drop for Asking {
+impl Drop for ThreadCountGuard {
     fn drop(&mut self) {
-        ASKING.fetch_sub(1, Ordering::Relaxed);
+        NVML_THREADS.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// The driver's own thread: the library lives and dies here. One that does not load is tried again for as long as anybody waits.
 fn serve(
     libraries: &[OsString],
-    in_machine: usize,
-    deadlines: Deadlines,
+    pci_count: usize,
+    timeouts: NvmlTimeouts,
     found: &mpsc::Sender<Result<Inventory, NvmlError>>,
     opened: mpsc::Sender<()>,
-    asked: &mpsc::Receiver<Question>,
+    query_receiver: &mpsc::Receiver<DriverQuery>,
 ) {
-    let _asking = Asking::begin();
+    let _guard = ThreadCountGuard::begin();
     let nvml = loop {
         match load(libraries) {
             Ok(nvml) => break nvml,
@@ -446,28 +468,31 @@ fn serve(
         }
         // Nothing is asked of a driver that has not been opened: this ends with the one who would.
         if !matches!(
-            asked.recv_timeout(LOAD_AGAIN),
+            query_receiver.recv_timeout(LOAD_RETRY_DELAY),
             Err(mpsc::RecvTimeoutError::Timeout)
         ) {
             return;
         }
     };
     thread::scope(|scope| {
-        let mut driver = Driver::open(&nvml, deadlines, scope);
-        let uncut = driver.uncut.values().map(|number| Unusable::uncut(*number));
+        let mut driver = Driver::open(&nvml, timeouts, scope);
+        let empty_mig = driver
+            .empty_mig
+            .values()
+            .map(|number| UnusableGpu::mig_without_instances(*number));
         let _ = found.send(Ok(Inventory {
             driver_version: version(&nvml),
             devices: driver.devices(),
             memory_caps: driver.memory_caps(),
             boards: driver.boards(),
             numbers: driver.numbers(),
-            uncut: driver.uncut.keys().cloned().collect(),
-            missing: (driver.unusable.len()).max(in_machine.saturating_sub(driver.board_count)),
-            unusable: uncut.chain(driver.unusable.iter().cloned()).collect(),
+            uncut: driver.empty_mig.keys().cloned().collect(),
+            missing: (driver.unusable.len()).max(pci_count.saturating_sub(driver.board_count)),
+            unusable: empty_mig.chain(driver.unusable.iter().cloned()).collect(),
         }));
         drop(opened);
-        for question in asked {
-            question(&mut driver);
+        for query in query_receiver {
+            query(&mut driver);
         }
     });
 }
@@ -486,11 +511,14 @@ fn version(nvml: &Nvml) -> String {
 }
 
 /// How many GPUs of NVIDIA the machine has on its PCI bus, whatever any driver says.
-pub(super) fn boards_in_machine() -> usize {
+pub(super) fn pci_gpu_count() -> usize {
     let is_board = |folder: &PathBuf| {
-        let says = |name: &str| fs::read_to_string(folder.join(name)).unwrap_or_default();
-        let class = says("class");
-        says("vendor").trim() == NVIDIA && DISPLAYS.iter().any(|display| class.starts_with(display))
+        let attribute = |name: &str| fs::read_to_string(folder.join(name)).unwrap_or_default();
+        let class = attribute("class");
+        attribute("vendor").trim() == PCI_VENDOR_NVIDIA
+            && PCI_GPU_CLASSES
+                .iter()
+                .any(|display| class.starts_with(display))
     };
     let devices = fs::read_dir("/sys/bus/pci/devices").into_iter().flatten();
     let folders = devices.flatten().map(|entry| entry.path());
@@ -498,11 +526,11 @@ pub(super) fn boards_in_machine() -> usize {
 }
 
 /// Where the library lies that this process has loaded.
-fn loaded() -> Option<PathBuf> {
+fn loaded_library_path() -> Option<PathBuf> {
     let maps = fs::read_to_string("/proc/self/maps").ok()?;
     let mut files = maps
         .lines()
-        .filter_map(|line| line.find('/').map(|at| &line[at..]));
+        .filter_map(|mapping| mapping.find('/').map(|at| &mapping[at..]));
     files
         .find(|file| file.contains("/libnvidia-ml.so"))
         .map(PathBuf::from)
@@ -511,12 +539,12 @@ fn loaded() -> Option<PathBuf> {
 /// Whether a program that starts now finds another version of the library than the kernel's driver is of. An upgrade
 /// does that, and who has loaded the old one goes on.
 fn is_replaced(library: &Path) -> bool {
-    let kernel = fs::read_to_string(KERNEL_VERSION);
+    let kernel = fs::read_to_string(KERNEL_DRIVER_VERSION_PATH);
     let now = library.with_file_name(LIBRARIES[0]).canonicalize();
-    matches!((kernel, now), (Ok(kernel), Ok(now)) if differ(kernel.trim(), &now))
+    matches!((kernel, now), (Ok(kernel), Ok(now)) if versions_differ(kernel.trim(), &now))
 }
 
-fn differ(kernel: &str, library: &Path) -> bool {
+fn versions_differ(kernel: &str, library: &Path) -> bool {
     let name = library.file_name().and_then(OsStr::to_str);
     let version = name.and_then(|name| name.strip_prefix("libnvidia-ml.so."));
     version.is_some_and(|version| version.contains('.') && version != kernel)

@@ -28,7 +28,7 @@ pub(super) fn is_same(one: &Device<'_>, other: &Device<'_>) -> bool {
 
 /// A MIG instance, by its numbers on its board.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Instance {
+pub(super) struct MigInstance {
     gpu: c_uint,
     compute: c_uint,
 }
@@ -36,7 +36,7 @@ pub(super) struct Instance {
 /// In place of an instance's number: all of them.
 const ANY: c_uint = c_uint::MAX;
 
-impl Instance {
+impl MigInstance {
     /// Absent: the device is none.
     pub(super) fn of(device: &Device<'_>) -> Option<Self> {
         let library = device.nvml().lib();
@@ -52,34 +52,36 @@ impl Instance {
     }
 
     /// Whether it is, or belongs to, what an error names.
-    pub(super) fn is_of(self, named: Self) -> bool {
+    pub(super) fn is_within(self, named: Self) -> bool {
         named.gpu == self.gpu && (named.compute == ANY || named.compute == self.compute)
     }
 }
 
 /// A critical error.
-pub(super) struct Told<'nvml> {
+pub(super) struct XidEvent<'nvml> {
     pub(super) board: Device<'nvml>,
     /// 999: the driver does not know its number.
     pub(super) xid: u64,
     /// To which it is confined, which the wrapper leaves out. Absent: to none.
-    pub(super) instance: Option<Instance>,
+    pub(super) instance: Option<MigInstance>,
 }
 
 /// The next critical error that has come; `Timeout` without any. The set asks for nothing else.
-pub(super) fn next_error<'nvml>(events: &EventSet<'nvml>) -> Result<Told<'nvml>, NvmlError> {
+pub(super) fn next_xid_event<'nvml>(
+    events: &EventSet<'nvml>,
+) -> Result<XidEvent<'nvml>, NvmlError> {
     let call = events.nvml.lib().nvmlEventSetWait_v2.as_ref();
     let call = call.map_err(|error| NvmlError::FailedToLoadSymbol(error.to_string()))?;
     // SAFETY: the structure may be zero, and has a device of this library once the call has filled it.
     unsafe {
-        let mut told: nvmlEventData_t = std::mem::zeroed();
-        nvml_try(call(events.handle(), &raw mut told, 0))?;
-        Ok(Told {
-            board: Device::new(told.device, events.nvml),
-            xid: told.eventData,
-            instance: (told.gpuInstanceId != ANY).then_some(Instance {
-                gpu: told.gpuInstanceId,
-                compute: told.computeInstanceId,
+        let mut event: nvmlEventData_t = std::mem::zeroed();
+        nvml_try(call(events.handle(), &raw mut event, 0))?;
+        Ok(XidEvent {
+            board: Device::new(event.device, events.nvml),
+            xid: event.eventData,
+            instance: (event.gpuInstanceId != ANY).then_some(MigInstance {
+                gpu: event.gpuInstanceId,
+                compute: event.computeInstanceId,
             }),
         })
     }
@@ -91,14 +93,14 @@ pub(super) fn temperature(device: &Device<'_>) -> Result<f64, NvmlError> {
     let Ok(call) = &device.nvml().lib().nvmlDeviceGetTemperatureV else {
         return device.temperature(TemperatureSensor::Gpu).map(f64::from);
     };
-    let mut asked = nvmlTemperature_t {
+    let mut reading = nvmlTemperature_t {
         version: size_of::<nvmlTemperature_t>() as c_uint | (1 << 24),
         sensorType: nvmlTemperatureSensors_enum_NVML_TEMPERATURE_GPU,
         temperature: 0,
     };
     // SAFETY: the structure says of which version it is, and outlives the call.
-    unsafe { nvml_try(call(device.handle(), &raw mut asked))? };
-    Ok(asked.temperature.into())
+    unsafe { nvml_try(call(device.handle(), &raw mut reading))? };
+    Ok(reading.temperature.into())
 }
 
 /// Why clocks are held back, bits of `nvmlClocksEventReasons`. Drivers before 535 call them by the older name alone, which
@@ -126,7 +128,7 @@ type GetProcesses =
     unsafe extern "C" fn(nvmlDevice_t, *mut c_uint, *mut nvmlProcessInfo_t) -> nvmlReturn_t;
 
 /// Processes that may start between the question how many there are and the question which.
-const NEW_PROCESSES: c_uint = 5;
+const SPARE_PROCESS_SLOTS: c_uint = 5;
 
 /// The processes in one of a device's lists.
 ///
@@ -149,11 +151,11 @@ pub(super) fn processes(
         let call = library.__library.get::<GetProcesses>(name.as_bytes());
         let call = call.map_err(|error| NvmlError::FailedToLoadSymbol(error.to_string()))?;
         let mut count = 0;
-        let answer = call(device.handle(), &raw mut count, ptr::null_mut());
-        if answer != nvmlReturn_enum_NVML_ERROR_INSUFFICIENT_SIZE {
-            return nvml_try(answer).map(|()| Vec::new());
+        let status = call(device.handle(), &raw mut count, ptr::null_mut());
+        if status != nvmlReturn_enum_NVML_ERROR_INSUFFICIENT_SIZE {
+            return nvml_try(status).map(|()| Vec::new());
         }
-        count += NEW_PROCESSES;
+        count += SPARE_PROCESS_SLOTS;
         let mut found: Vec<nvmlProcessInfo_t> = vec![std::mem::zeroed(); count as usize];
         nvml_try(call(device.handle(), &raw mut count, found.as_mut_ptr()))?;
         found.truncate(count as usize);
@@ -188,7 +190,7 @@ pub(super) fn nvlink_bytes(device: &Device<'_>) -> Option<(u64, u64)> {
 /// `nvmlGpuFabricInfo_v3` and `…_v2` of nvml.h: how long the structure is, and its version. The second begins as the first
 /// does. It is all that drivers before 580 know, and those after will forget it
 /// (<https://docs.nvidia.com/deploy/nvml-api/change-log.html>).
-const FABRIC_INFO: [c_uint; 2] = [
+const FABRIC_INFO_VERSIONS: [c_uint; 2] = [
     size_of::<nvmlGpuFabricInfo_v3_t>() as c_uint | (3 << 24),
     size_of::<nvmlGpuFabricInfo_v2_t>() as c_uint | (2 << 24),
 ];
@@ -199,16 +201,16 @@ pub(super) fn lacks_fabric(board: &Device<'_>) -> bool {
     let Ok(call) = &board.nvml().lib().nvmlDeviceGetGpuFabricInfoV else {
         return false;
     };
-    let ask = |version: c_uint| {
+    let query = |version: c_uint| {
         // SAFETY: the structure may be zero, has room for either version, and says of which it is.
         unsafe {
             let mut info: nvmlGpuFabricInfo_v3_t = std::mem::zeroed();
             info.version = version;
-            let told = call(board.handle(), (&raw mut info).cast());
-            (told == nvmlReturn_enum_NVML_SUCCESS).then_some(info)
+            let status = call(board.handle(), (&raw mut info).cast());
+            (status == nvmlReturn_enum_NVML_SUCCESS).then_some(info)
         }
     };
-    let Some(info) = FABRIC_INFO.into_iter().find_map(ask) else {
+    let Some(info) = FABRIC_INFO_VERSIONS.into_iter().find_map(query) else {
         return false;
     };
     match u32::from(info.state) {
@@ -222,7 +224,7 @@ pub(super) fn lacks_fabric(board: &Device<'_>) -> bool {
 /// (<https://docs.nvidia.com/deploy/nvml-api/api/structnvmlSetMemoryLimits__v1__t.html>).
 #[repr(C)]
 struct MemoryLimits {
-    control_group: *const c_char,
+    cgroup: *const c_char,
     soft_bytes: c_ulonglong,
     hard_bytes: c_ulonglong,
 }
@@ -232,7 +234,7 @@ type SetMemoryLimits = unsafe extern "C" fn(nvmlDevice_t, *mut MemoryLimits) -> 
 const SET_MEMORY_LIMITS: &[u8] = b"nvmlDeviceSetMemoryLimits_v1\0";
 
 /// Whether the driver, 615 or later, can hold a control group to an amount of memory.
-pub(super) fn limits_memory(device: &Device<'_>) -> bool {
+pub(super) fn supports_memory_limits(device: &Device<'_>) -> bool {
     // SAFETY: the type is the one of nvml.h.
     unsafe {
         let library = &device.nvml().lib().__library;
@@ -248,12 +250,12 @@ pub(super) fn limits_memory(device: &Device<'_>) -> bool {
 /// (<https://docs.nvidia.com/deploy/mps/latest/mpsv3-memory-partitioning.html>).
 pub(super) fn limit_memory(
     device: &Device<'_>,
-    control_group: &Path,
+    cgroup: &Path,
     limit_bytes: u64,
 ) -> Result<(), NvmlError> {
-    let control_group = CString::new(control_group.as_os_str().as_encoded_bytes())?;
+    let cgroup = CString::new(cgroup.as_os_str().as_encoded_bytes())?;
     let mut limits = MemoryLimits {
-        control_group: control_group.as_ptr(),
+        cgroup: cgroup.as_ptr(),
         soft_bytes: 0,
         hard_bytes: limit_bytes,
     };

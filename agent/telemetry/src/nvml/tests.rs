@@ -7,37 +7,41 @@ use serde_json::{Value, json};
 use std::time::Instant;
 
 /// Long enough for any machine that answers.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn open(library: &Library) -> Option<NvmlThread> {
-    open_within(library, PATIENCE)
+    open_with_timeout(library, TIMEOUT)
 }
 
-fn open_within(library: &Library, deadline: Duration) -> Option<NvmlThread> {
-    open_before(library, deadline, None).ok()
+fn open_with_timeout(library: &Library, timeout: Duration) -> Option<NvmlThread> {
+    open_with_cache(library, timeout, None).ok()
 }
 
-fn open_before(
+fn open_with_cache(
     library: &Library,
-    question: Duration,
-    before: Option<Inventory>,
+    query_timeout: Duration,
+    cached: Option<Inventory>,
 ) -> Result<NvmlThread, NoDevices> {
-    let deadlines = Deadlines {
-        open: if before.is_some() { question } else { PATIENCE },
-        board: PATIENCE / 2,
-        question,
+    let timeouts = NvmlTimeouts {
+        open: if cached.is_some() {
+            query_timeout
+        } else {
+            TIMEOUT
+        },
+        board: TIMEOUT / 2,
+        query: query_timeout,
     };
-    open_by(library, deadlines, before)
+    open_with(library, timeouts, cached)
 }
 
-fn open_by(
+fn open_with(
     library: &Library,
-    deadlines: Deadlines,
-    before: Option<Inventory>,
+    timeouts: NvmlTimeouts,
+    cached: Option<Inventory>,
 ) -> Result<NvmlThread, NoDevices> {
     // As on machines where nobody builds programs: of the two names one is there.
     let libraries = vec![library.library().into(), "libnvidia-ml-of-nobody.so".into()];
-    NvmlThread::open_from(libraries, deadlines, before, 0)
+    NvmlThread::open_from(libraries, timeouts, cached, 0)
 }
 
 fn board(number: u32) -> Value {
@@ -65,12 +69,15 @@ fn machine(boards: &[Value]) -> Value {
 
 fn sample_of(nvml: &NvmlThread, device: &str) -> DeviceSample {
     let reading = nvml.read().expect("the driver answers");
-    let found = reading.devices.into_iter().find(|one| one.device == device);
+    let found = reading
+        .devices
+        .into_iter()
+        .find(|entry| entry.device == device);
     found.expect("a device that was there stays in the list")
 }
 
 #[test]
-fn all_that_a_driver_says_is_read_and_what_it_does_not_support_is_absent() {
+fn reads_supported_quantities_and_omits_the_rest() {
     let plain = json!({
         "uuid": "GPU-2", "name": "Tesla T4", "memory_mib": 15_360, "utilization_percent": 0,
     });
@@ -119,12 +126,12 @@ fn all_that_a_driver_says_is_read_and_what_it_does_not_support_is_absent() {
 }
 
 #[test]
-fn what_a_device_counts_of_its_errors_is_read_by_the_numbers_of_nvml_h() {
+fn error_counters_use_field_ids_from_nvml_h() {
     let fields = [
         (3, Q::CorrectedErrors),
         (4, Q::UncorrectedErrors),
-        (5, Q::CorrectedErrorsEver),
-        (6, Q::UncorrectedErrorsEver),
+        (5, Q::LifetimeCorrectedErrors),
+        (6, Q::LifetimeUncorrectedErrors),
         (29, Q::PagesRetiredCorrected),
         (30, Q::PagesRetiredUncorrected),
         (31, Q::PagesPending),
@@ -148,13 +155,13 @@ fn what_a_device_counts_of_its_errors_is_read_by_the_numbers_of_nvml_h() {
 }
 
 #[test]
-fn readings_follow_the_device() {
+fn readings_reflect_device_changes() {
     let library = Library::new(&machine(&[board(1)])).unwrap();
     let nvml = open(&library).unwrap();
     for used in [0, 55, 100] {
         let mut now = board(1);
         now["utilization_percent"] = used.into();
-        library.say(&machine(&[now])).unwrap();
+        library.set_script(&machine(&[now])).unwrap();
         assert_eq!(
             sample_of(&nvml, "GPU-1").value(Q::Utilization),
             Some(used.into())
@@ -163,26 +170,26 @@ fn readings_follow_the_device() {
 }
 
 #[test]
-fn what_goes_over_links_is_told_by_the_second_and_not_before_there_are_two_readings() {
+fn nvlink_rate_requires_two_samples() {
     let library = Library::new(&machine(&[board(1)])).unwrap();
     let nvml = open(&library).unwrap();
     let sent = || sample_of(&nvml, "GPU-1").value(Q::NvlinkSent);
-    let begun = Instant::now();
+    let started = Instant::now();
     assert_eq!(sent(), None);
     let mut later = board(1);
     // In KiB, as the driver counts.
     later["fields"]["138"] = (3 + 1_000).into();
-    library.say(&machine(&[later])).unwrap();
+    library.set_script(&machine(&[later])).unwrap();
     let rate = sent().expect("a rate");
     assert!(
-        rate >= 1_024_000.0 / begun.elapsed().as_secs_f64(),
+        rate >= 1_024_000.0 / started.elapsed().as_secs_f64(),
         "{rate}"
     );
     assert_eq!(sent(), Some(0.0));
 }
 
 #[test]
-fn an_error_of_any_call_costs_its_own_readings_alone() {
+fn failed_call_omits_only_its_own_readings() {
     let lost = 15;
     let library = Library::new(&machine(&[board(1)])).unwrap();
     let nvml = open(&library).unwrap();
@@ -212,12 +219,12 @@ fn an_error_of_any_call_costs_its_own_readings_alone() {
         ("nvmlDeviceGetComputeRunningProcesses_v3", &[]),
     ];
     for error in (1..=30).chain([999]).filter(|error| *error != lost) {
-        for (call, costs) in calls {
+        for (call, omitted) in calls {
             let mut failing = board(1);
             failing["fails"] = json!({ call: error });
-            library.say(&machine(&[failing])).unwrap();
+            library.set_script(&machine(&[failing])).unwrap();
             let mut left = whole.clone();
-            left.retain(|quantity, _| !costs.contains(quantity));
+            left.retain(|quantity, _| !omitted.contains(quantity));
             assert_eq!(
                 sample_of(&nvml, "GPU-1").values,
                 left,
@@ -228,12 +235,12 @@ fn an_error_of_any_call_costs_its_own_readings_alone() {
 }
 
 #[test]
-fn a_device_that_falls_off_the_bus_is_lost_and_the_others_are_read_on() {
+fn lost_gpu_does_not_affect_other_gpus() {
     let library = Library::new(&machine(&[board(1), board(2)])).unwrap();
     let nvml = open(&library).unwrap();
     let mut gone = board(1);
     gone["is_lost"] = true.into();
-    library.say(&machine(&[gone, board(2)])).unwrap();
+    library.set_script(&machine(&[gone, board(2)])).unwrap();
     let lost = DeviceSample {
         board_number: Some(0),
         ..DeviceSample::without_readings("GPU-1", DeviceCondition::Lost)
@@ -241,15 +248,15 @@ fn a_device_that_falls_off_the_bus_is_lost_and_the_others_are_read_on() {
     assert_eq!(sample_of(&nvml, "GPU-1"), lost);
     assert_eq!(
         sample_of(&nvml, "GPU-2").condition,
-        DeviceCondition::Answers
+        DeviceCondition::Responsive
     );
 }
 
 /// Asks a device again until it answers.
-fn await_answer(nvml: &NvmlThread, device: &str) {
-    let begun = Instant::now();
-    while sample_of(nvml, device).condition != DeviceCondition::Answers {
-        assert!(begun.elapsed() < PATIENCE, "it answers again");
+fn wait_until_responsive(nvml: &NvmlThread, device: &str) {
+    let started = Instant::now();
+    while sample_of(nvml, device).condition != DeviceCondition::Responsive {
+        assert!(started.elapsed() < TIMEOUT, "it answers again");
         thread::yield_now();
     }
 }
@@ -262,28 +269,28 @@ fn returns_during_hang(library: &Library, healthy: &Value, queries: impl FnOnce(
             queries();
             let _ = done.send(());
         });
-        let returned = is_done.recv_timeout(PATIENCE);
-        library.say(healthy).unwrap();
+        let returned = is_done.recv_timeout(TIMEOUT);
+        library.set_script(healthy).unwrap();
         returned.expect("no query waits for the call that hangs");
     });
 }
 
 #[test]
-fn a_driver_that_hangs_costs_one_deadline_and_is_asked_again_once_it_answers() {
+fn hung_driver_times_out_once_and_recovers() {
     let script = machine(&[board(1), board(2)]);
     let library = Library::new(&script).unwrap();
-    let deadline = Duration::from_secs(2);
-    let mut nvml = open_within(&library, deadline).unwrap();
+    let timeout = Duration::from_secs(2);
+    let mut nvml = open_with_timeout(&library, timeout).unwrap();
     let mut hanging = script.clone();
     hanging["hangs"] = json!(["nvmlDeviceGetTemperatureV"]);
-    library.say(&hanging).unwrap();
+    library.set_script(&hanging).unwrap();
     let condition = |device| sample_of(&nvml, device).condition;
     assert_eq!(
         ["GPU-1", "GPU-2"].map(condition),
         [DeviceCondition::Unknown; 2]
     );
     // From here on, a query that waited at all would wait until the hang ends.
-    nvml.deadline = Duration::from_secs(3_600);
+    nvml.timeout = Duration::from_secs(3_600);
     returns_during_hang(&library, &script, || {
         assert_eq!(
             sample_of(&nvml, "GPU-1").condition,
@@ -294,100 +301,103 @@ fn a_driver_that_hangs_costs_one_deadline_and_is_asked_again_once_it_answers() {
             Some(vec![])
         );
     });
-    await_answer(&nvml, "GPU-1");
+    wait_until_responsive(&nvml, "GPU-1");
 }
 
 #[test]
-fn a_board_that_hangs_blinds_no_other_and_its_own_error_is_heard() {
+fn hung_board_reports_xids_without_blocking_others() {
     let script = machine(&[board(1), board(2)]);
     let library = Library::new(&script).unwrap();
-    let deadline = Duration::from_secs(2);
-    let nvml = open_within(&library, deadline).unwrap();
+    let timeout = Duration::from_secs(2);
+    let nvml = open_with_timeout(&library, timeout).unwrap();
     let mut hanging = script.clone();
     hanging["devices"][0]["hangs"] = json!(["nvmlDeviceGetMemoryInfo_v2", "nvmlDeviceGetUUID"]);
     hanging["events"] = json!([{"device": 0, "xid": 119}]);
-    library.say(&hanging).unwrap();
-    let sick = sample_of(&nvml, "GPU-1");
-    assert_eq!(sick.condition, DeviceCondition::Silent);
-    assert_eq!(sick.errors, BTreeMap::from([(119, 1)]));
+    library.set_script(&hanging).unwrap();
+    let hung = sample_of(&nvml, "GPU-1");
+    assert_eq!(hung.condition, DeviceCondition::Unresponsive);
+    assert_eq!(hung.errors, BTreeMap::from([(119, 1)]));
     returns_during_hang(&library, &script, || {
         // So many that waiting for the board in each query would look like a hang.
         for _ in 0..50 {
-            let well = sample_of(&nvml, "GPU-2");
-            assert_eq!(well.value(Q::Power), Some(350.5));
-            assert_eq!(sample_of(&nvml, "GPU-1").errors, sick.errors);
+            let healthy = sample_of(&nvml, "GPU-2");
+            assert_eq!(healthy.value(Q::Power), Some(350.5));
+            assert_eq!(sample_of(&nvml, "GPU-1").errors, hung.errors);
         }
     });
-    await_answer(&nvml, "GPU-1");
+    wait_until_responsive(&nvml, "GPU-1");
 }
 
 #[test]
-fn a_board_that_hangs_while_it_is_opened_is_missing_and_the_others_are_there() {
+fn board_that_hangs_on_open_counts_as_missing() {
     let script = machine(&[board(1), board(2)]);
     let library = Library::new(&script).unwrap();
-    let before = open(&library).unwrap().inventory;
+    let cached = open(&library).unwrap().inventory;
     let mut hanging = script.clone();
     hanging["devices"][0]["hangs"] = json!(["nvmlDeviceGetHandleByIndex_v2"]);
     let library = Library::new(&hanging).unwrap();
-    let deadlines = Deadlines {
-        open: PATIENCE,
+    let timeouts = NvmlTimeouts {
+        open: TIMEOUT,
         board: Duration::from_secs(1),
-        question: PATIENCE,
+        query: TIMEOUT,
     };
-    let nvml = open_by(&library, deadlines, Some(before)).unwrap();
+    let nvml = open_with(&library, timeouts, Some(cached)).unwrap();
     assert_eq!((nvml.devices().len(), nvml.missing()), (2, 1));
     let condition = |device| sample_of(&nvml, device).condition;
-    assert_eq!(condition("GPU-1"), DeviceCondition::Silent);
-    assert_eq!(condition("GPU-2"), DeviceCondition::Answers);
+    assert_eq!(condition("GPU-1"), DeviceCondition::Unresponsive);
+    assert_eq!(condition("GPU-2"), DeviceCondition::Responsive);
     // Its thread ends, too.
-    library.say(&script).unwrap();
+    library.set_script(&script).unwrap();
 }
 
 #[test]
-fn while_a_driver_does_not_say_there_are_the_devices_that_there_were() {
+fn uses_cached_inventory_while_driver_is_unavailable() {
     let script = machine(&[board(1)]);
     let library = Library::new(&script).unwrap();
-    let before = open(&library).unwrap().inventory;
+    let cached = open(&library).unwrap().inventory;
     let folder = tempfile::tempdir().unwrap();
-    boot_state::write(folder.path(), DEVICES, &before).unwrap();
-    let before = boot_state::read(folder.path(), DEVICES);
-    let deadline = Duration::from_millis(200);
+    boot_state::write(folder.path(), INVENTORY_FILE, &cached).unwrap();
+    let cached = boot_state::read(folder.path(), INVENTORY_FILE);
+    let timeout = Duration::from_millis(200);
     // NVML_ERROR_LIB_RM_VERSION_MISMATCH of nvml.h.
     let mut upgraded = script.clone();
     upgraded["fails"] = json!({"nvmlInit_v2": 18});
     let library = Library::new(&upgraded).unwrap();
-    let nvml = open_before(&library, deadline, before.clone()).unwrap();
+    let nvml = open_with_cache(&library, timeout, cached.clone()).unwrap();
     assert_eq!(nvml.devices()[0].id, "GPU-1");
-    assert_eq!(nvml.trouble().as_deref(), Some(MISMATCH));
+    assert_eq!(nvml.problem().as_deref(), Some(VERSION_MISMATCH));
     assert_eq!(nvml.read(), None);
 
     // NVML_ERROR_DRIVER_NOT_LOADED: a package is being exchanged.
     upgraded["fails"] = json!({"nvmlInit_v2": 9});
     let library = Library::new(&upgraded).unwrap();
-    let nvml = open_before(&library, deadline, before.clone()).unwrap();
+    let nvml = open_with_cache(&library, timeout, cached.clone()).unwrap();
     assert_eq!((nvml.devices().len(), nvml.read()), (1, None));
-    assert!(nvml.trouble().is_some_and(|why| why.contains("dmesg")));
+    assert!(
+        nvml.problem()
+            .is_some_and(|reason| reason.contains("dmesg"))
+    );
 
     let mut hanging = script.clone();
     hanging["hangs"] = json!(["nvmlInit_v2"]);
     let library = Library::new(&hanging).unwrap();
-    let nvml = open_before(&library, deadline, before).unwrap();
+    let nvml = open_with_cache(&library, timeout, cached).unwrap();
     assert_eq!((nvml.devices().len(), nvml.read()), (1, None));
-    assert!(nvml.trouble().is_some());
-    library.say(&script).unwrap();
-    let begun = Instant::now();
+    assert!(nvml.problem().is_some());
+    library.set_script(&script).unwrap();
+    let started = Instant::now();
     while nvml.read().is_none() {
-        assert!(begun.elapsed() < PATIENCE, "it answers at last");
+        assert!(started.elapsed() < TIMEOUT, "it answers at last");
         thread::yield_now();
     }
-    assert_eq!(nvml.trouble(), None);
+    assert_eq!(nvml.problem(), None);
 }
 
 #[test]
-fn a_board_that_does_not_open_is_missing_and_unknown_where_it_was_there_before() {
+fn cached_board_that_fails_to_open_is_unresponsive() {
     let script = machine(&[board(1), board(2)]);
     let library = Library::new(&script).unwrap();
-    let before = open(&library).unwrap().inventory;
+    let cached = open(&library).unwrap().inventory;
     let mut silent = board(1);
     silent["fails"] = json!({"nvmlDeviceGetUUID": 999});
     let library = Library::new(&machine(&[silent, board(2)])).unwrap();
@@ -402,25 +412,25 @@ fn a_board_that_does_not_open_is_missing_and_unknown_where_it_was_there_before()
         (ids(&alone), alone.missing()),
         (vec![("GPU-2".to_owned(), 0)], 1)
     );
-    let nvml = open_before(&library, PATIENCE, Some(before)).unwrap();
+    let nvml = open_with_cache(&library, TIMEOUT, Some(cached)).unwrap();
     let both = vec![("GPU-1".to_owned(), 0), ("GPU-2".to_owned(), 1)];
     assert_eq!((ids(&nvml), nvml.missing()), (both, 1));
     // The agent after that one knows of it, too.
-    let again = open_before(&library, PATIENCE, Some(nvml.inventory.clone())).unwrap();
+    let again = open_with_cache(&library, TIMEOUT, Some(nvml.inventory.clone())).unwrap();
     assert_eq!(ids(&again), ids(&nvml));
     let condition = |device| sample_of(&nvml, device).condition;
-    assert_eq!(condition("GPU-1"), DeviceCondition::Silent);
-    assert_eq!(condition("GPU-2"), DeviceCondition::Answers);
+    assert_eq!(condition("GPU-1"), DeviceCondition::Unresponsive);
+    assert_eq!(condition("GPU-2"), DeviceCondition::Responsive);
 }
 
 #[test]
-fn a_board_that_is_to_be_cut_and_is_not_is_missing_also_where_it_was_whole_before() {
+fn mig_board_without_instances_is_missing_even_if_cached() {
     let whole = Library::new(&machine(&[board(1), board(2)])).unwrap();
-    let before = open(&whole).unwrap().inventory;
-    let mut uncut = board(1);
-    uncut["slices"] = json!([]);
-    let library = Library::new(&machine(&[uncut, board(2)])).unwrap();
-    let nvml = open_before(&library, PATIENCE, Some(before)).unwrap();
+    let cached = open(&whole).unwrap().inventory;
+    let mut empty_mig = board(1);
+    empty_mig["slices"] = json!([]);
+    let library = Library::new(&machine(&[empty_mig, board(2)])).unwrap();
+    let nvml = open_with_cache(&library, TIMEOUT, Some(cached)).unwrap();
     let ids: Vec<_> = nvml
         .devices()
         .iter()
@@ -430,19 +440,19 @@ fn a_board_that_is_to_be_cut_and_is_not_is_missing_also_where_it_was_whole_befor
 }
 
 #[test]
-fn boards_that_the_driver_takes_late_are_more_than_there_were() {
+fn detects_gpus_bound_after_startup() {
     let folder = tempfile::tempdir().unwrap();
     let board = |number: u32| folder.path().join(format!("0000:0{number}:00.0"));
-    assert!(!Taken::now(&folder.path().join("no-driver")).has_grown());
+    assert!(!BoundGpus::now(&folder.path().join("no-driver")).has_grown());
     fs::create_dir(board(1)).unwrap();
-    let taken = Taken::now(folder.path());
-    assert!(!taken.has_grown());
+    let bound = BoundGpus::now(folder.path());
+    assert!(!bound.has_grown());
     fs::create_dir(board(2)).unwrap();
-    assert!(taken.has_grown());
+    assert!(bound.has_grown());
 }
 
 #[test]
-fn an_upgrade_is_seen_by_the_version_that_the_library_has_now() {
+fn detects_driver_upgrade_from_library_file_name() {
     for (library, differs) in [
         ("/usr/lib/libnvidia-ml.so.570.86.10", false),
         ("/usr/lib/libnvidia-ml.so.580.95.05", true),
@@ -450,7 +460,7 @@ fn an_upgrade_is_seen_by_the_version_that_the_library_has_now() {
         ("/usr/lib/somebodys.so", false),
     ] {
         assert_eq!(
-            differ("570.86.10", Path::new(library)),
+            versions_differ("570.86.10", Path::new(library)),
             differs,
             "{library}"
         );
@@ -458,14 +468,14 @@ fn an_upgrade_is_seen_by_the_version_that_the_library_has_now() {
 }
 
 #[test]
-fn critical_errors_are_told_of_the_instance_to_which_they_are_confined_else_of_all_of_the_board() {
-    let mut cut = board(1);
-    cut["slices"] = json!([
+fn attributes_xids_to_mig_instance_or_entire_board() {
+    let mut mig_board = board(1);
+    mig_board["slices"] = json!([
         {"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728,
             "processes": [{"process": 7, "memory_mib": 100}]},
         {"uuid": "MIG-b", "profile": "1g.10gb", "memory_mib": 9_728},
     ]);
-    let mut script = machine(&[cut, board(2)]);
+    let mut script = machine(&[mig_board, board(2)]);
     let library = Library::new(&script).unwrap();
     let nvml = open(&library).unwrap();
     let ids: Vec<_> = nvml
@@ -492,7 +502,7 @@ fn critical_errors_are_told_of_the_instance_to_which_they_are_confined_else_of_a
         {"device": 0, "xid": 95, "slice": 1},
         {"device": 0, "xid": 94, "slice": 1},
     ]);
-    library.say(&script).unwrap();
+    library.set_script(&script).unwrap();
     let last = |device| sample_of(&nvml, device).value(Q::LastXid);
     assert_eq!(
         ["MIG-a", "MIG-b", "GPU-2"].map(last),
@@ -504,31 +514,31 @@ fn critical_errors_are_told_of_the_instance_to_which_they_are_confined_else_of_a
 }
 
 #[test]
-fn a_board_that_refuses_to_tell_of_errors_or_is_lost_costs_the_others_nothing() {
-    let mut refuses = board(1);
-    refuses["fails"] = json!({"nvmlDeviceRegisterEvents": 3});
-    let mut script = machine(&[refuses, board(2)]);
+fn xid_subscription_survives_failing_or_lost_board() {
+    let mut failing = board(1);
+    failing["fails"] = json!({"nvmlDeviceRegisterEvents": 3});
+    let mut script = machine(&[failing, board(2)]);
     let library = Library::new(&script).unwrap();
     let nvml = open(&library).unwrap();
     script["events"] = json!([{"device": 1, "xid": 48}]);
-    library.say(&script).unwrap();
+    library.set_script(&script).unwrap();
     let errors = || sample_of(&nvml, "GPU-2").errors;
     assert_eq!(errors(), BTreeMap::from([(48, 1)]));
     // NVML_ERROR_GPU_IS_LOST: of the set that was asked nothing more is heard.
     script["fails"] = json!({"nvmlEventSetWait_v2": 15});
-    library.say(&script).unwrap();
+    library.set_script(&script).unwrap();
     errors();
     script["fails"] = json!({});
     script["events"] = json!([{"device": 1, "xid": 48}, {"device": 1, "xid": 63}]);
-    library.say(&script).unwrap();
+    library.set_script(&script).unwrap();
     assert_eq!(errors(), BTreeMap::from([(48, 1), (63, 1)]));
 }
 
 #[test]
-fn an_instance_tells_of_its_board_what_no_instance_has_of_its_own() {
-    let mut cut = board(1);
-    cut["slices"] = json!([{"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728}]);
-    let library = Library::new(&machine(&[cut.clone()])).unwrap();
+fn mig_instance_inherits_board_level_readings() {
+    let mut mig_board = board(1);
+    mig_board["slices"] = json!([{"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728}]);
+    let library = Library::new(&machine(&[mig_board.clone()])).unwrap();
     let nvml = open(&library).unwrap();
     let sample = sample_of(&nvml, "MIG-a");
     for (quantity, value) in [
@@ -540,8 +550,8 @@ fn an_instance_tells_of_its_board_what_no_instance_has_of_its_own() {
     ] {
         assert_eq!(sample.value(quantity), value, "{quantity:?}");
     }
-    cut["is_lost"] = true.into();
-    library.say(&machine(&[cut])).unwrap();
+    mig_board["is_lost"] = true.into();
+    library.set_script(&machine(&[mig_board])).unwrap();
     let lost = DeviceSample {
         board: Some("GPU-1".to_owned()),
         board_number: Some(0),
@@ -551,7 +561,7 @@ fn an_instance_tells_of_its_board_what_no_instance_has_of_its_own() {
 }
 
 #[test]
-fn a_board_that_waits_for_its_switches_or_was_refused_there_says_so() {
+fn detects_pending_or_failed_fabric_registration() {
     let library = Library::new(&machine(&[board(1)])).unwrap();
     let nvml = open(&library).unwrap();
     // `nvmlGpuFabricState_t`: not supported, not started, in progress, completed. 999 is NVML_ERROR_UNKNOWN.
@@ -565,7 +575,7 @@ fn a_board_that_waits_for_its_switches_or_was_refused_there_says_so() {
         let mut now = board(1);
         now["fabric_state"] = state.into();
         now["fabric_status"] = status.into();
-        library.say(&machine(&[now])).unwrap();
+        library.set_script(&machine(&[now])).unwrap();
         let sample = sample_of(&nvml, "GPU-1");
         assert_eq!(sample.lacks_fabric, lacks, "{state}, {status}");
     }
@@ -574,7 +584,7 @@ fn a_board_that_waits_for_its_switches_or_was_refused_there_says_so() {
         let mut waits = board(1);
         waits["fabric_version"] = version.into();
         waits["fabric_state"] = 1.into();
-        library.say(&machine(&[waits])).unwrap();
+        library.set_script(&machine(&[waits])).unwrap();
         assert!(sample_of(&nvml, "GPU-1").lacks_fabric, "{version}");
     }
     let script = machine(&[board(1)]);
@@ -583,18 +593,18 @@ fn a_board_that_waits_for_its_switches_or_was_refused_there_says_so() {
 }
 
 #[test]
-fn a_driver_whose_library_is_of_another_version_is_trouble_and_says_what_helps() {
+fn reports_library_version_mismatch_with_remedy() {
     // NVML_ERROR_LIB_RM_VERSION_MISMATCH of nvml.h.
     let mut script = machine(&[board(1)]);
     script["fails"] = json!({"nvmlInit_v2": 18});
     let library = Library::new(&script).unwrap();
-    let refused = open_before(&library, PATIENCE, None).unwrap_err();
-    let why = refused.trouble.expect("a reason");
-    assert!(why.contains("restart the node"), "{why}");
+    let error = open_with_cache(&library, TIMEOUT, None).unwrap_err();
+    let reason = error.problem.expect("a reason");
+    assert!(reason.contains("restart the node"), "{reason}");
 }
 
 #[test]
-fn a_process_is_seen_once_however_it_came_onto_the_device() {
+fn deduplicates_processes_across_lists() {
     let mut busy = board(1);
     busy["processes"] = json!([
         {"process": 7, "memory_mib": 300, "draws": true},
@@ -609,7 +619,7 @@ fn a_process_is_seen_once_however_it_came_onto_the_device() {
         .unwrap();
     let seen: Vec<_> = seen
         .iter()
-        .map(|one| (one.process, one.memory_mib, one.is_computing))
+        .map(|entry| (entry.process, entry.memory_mib, entry.is_computing))
         .collect();
     let expected = [
         (7, Some(300), true),
@@ -617,15 +627,15 @@ fn a_process_is_seen_once_however_it_came_onto_the_device() {
         (9, Some(100), true),
     ];
     assert_eq!(seen, expected);
-    assert!(!sample_of(&nvml, "GPU-1").hides_memory);
+    assert!(!sample_of(&nvml, "GPU-1").lacks_process_memory);
     // Which of two holds how much, nobody knows.
     busy["processes"] = json!([{"process": 9}, {"process": 10}]);
-    library.say(&machine(&[busy, board(2)])).unwrap();
-    assert!(sample_of(&nvml, "GPU-1").hides_memory);
+    library.set_script(&machine(&[busy, board(2)])).unwrap();
+    assert!(sample_of(&nvml, "GPU-1").lacks_process_memory);
 }
 
 #[test]
-fn processes_are_listed_right_by_drivers_535_whose_third_version_of_the_calls_differs() {
+fn lists_processes_on_535_drivers_with_incompatible_v3_calls() {
     const DETAILS: &str = "nvmlDeviceGetRunningProcessDetailList";
     let mut busy = board(1);
     busy["processes"] = json!([
@@ -654,7 +664,7 @@ fn processes_are_listed_right_by_drivers_535_whose_third_version_of_the_calls_di
         let processes = open(&library).unwrap().read().unwrap().processes;
         let found: Vec<_> = processes
             .iter()
-            .map(|one| (one.process, one.memory_mib))
+            .map(|entry| (entry.process, entry.memory_mib))
             .collect();
         let expected = [
             (7, Some(300)),
@@ -667,8 +677,7 @@ fn processes_are_listed_right_by_drivers_535_whose_third_version_of_the_calls_di
 }
 
 #[test]
-fn an_old_driver_has_fewer_readings_and_one_that_cannot_say_how_much_memory_there_is_has_no_devices()
- {
+fn degrades_gracefully_when_driver_lacks_functions() {
     let script = machine(&[board(1)]);
     let old = [
         "nvmlDeviceGetFieldValues",
@@ -698,26 +707,26 @@ fn an_old_driver_has_fewer_readings_and_one_that_cannot_say_how_much_memory_ther
     assert_eq!(nvml.read().unwrap().processes.len(), 1);
     assert_eq!(nvml.memory_caps()["GPU-1"], MemoryCap::Watch);
     let library = Library::without(&["nvmlDeviceGetMemoryInfo_v2"], &script).unwrap();
-    let none = open_before(&library, PATIENCE, None).unwrap_err();
+    let none = open_with_cache(&library, TIMEOUT, None).unwrap_err();
     // It takes other runs meanwhile.
-    assert_eq!((none.trouble, none.missing), (None, 1));
+    assert_eq!((none.problem, none.missing), (None, 1));
     assert_eq!(none.driver_version, "580.95.05, CUDA 13.0");
     assert!(
         none.unusable
             .iter()
-            .any(|one| one.remedy.contains("510 or later"))
+            .any(|entry| entry.remedy.contains("510 or later"))
     );
-    let deadlines = Deadlines {
-        open: PATIENCE,
-        board: PATIENCE,
-        question: PATIENCE,
+    let timeouts = NvmlTimeouts {
+        open: TIMEOUT,
+        board: TIMEOUT,
+        query: TIMEOUT,
     };
-    let absent = NvmlThread::open_from(vec!["libno-such-driver.so".into()], deadlines, None, 0);
+    let absent = NvmlThread::open_from(vec!["libno-such-driver.so".into()], timeouts, None, 0);
     assert_eq!(absent.err(), Some(NoDevices::default()));
 }
 
 #[test]
-fn a_new_driver_is_asked_to_hold_a_control_group_to_its_part_of_the_memory() {
+fn sets_cgroup_memory_limit_on_supporting_driver() {
     let mut script = machine(&[board(1)]);
     script["has_dmem"] = true.into();
     let library = Library::new(&script).unwrap();
@@ -725,7 +734,10 @@ fn a_new_driver_is_asked_to_hold_a_control_group_to_its_part_of_the_memory() {
     assert_eq!(nvml.memory_caps()["GPU-1"], MemoryCap::ControlGroup);
     let group = library.folder().join("run-1");
     let limit = || nvml.limit("GPU-1".to_owned(), group.clone(), 20_480);
-    assert!(limit().is_err_and(|why| !why.is_empty()), "no such group");
+    assert!(
+        limit().is_err_and(|reason| !reason.is_empty()),
+        "no such group"
+    );
     fs::create_dir(&group).unwrap();
     fs::write(group.join("cgroup.procs"), "").unwrap();
     assert!(
@@ -740,11 +752,11 @@ fn a_new_driver_is_asked_to_hold_a_control_group_to_its_part_of_the_memory() {
     assert_eq!(library.limits(), [expected]);
     // As when its container ends by itself.
     fs::remove_dir_all(&group).unwrap();
-    assert_eq!(library.kept_bytes(), 0);
+    assert_eq!(library.leaked_bytes(), 0);
 }
 
 #[test]
-fn an_integrated_gpu_has_the_memory_of_the_machine_and_is_watched_alone() {
+fn integrated_gpu_uses_host_memory_and_polled_caps() {
     let integrated = json!({
         "uuid": "GPU-1", "name": "NVIDIA GB10", "is_integrated": true, "utilization_percent": 12,
         "processes": [{"process": 41, "memory_mib": 1_000}],
@@ -752,26 +764,26 @@ fn an_integrated_gpu_has_the_memory_of_the_machine_and_is_watched_alone() {
     let library = Library::new(&machine(&[integrated])).unwrap();
     let nvml = open(&library).unwrap();
     let device = &nvml.devices()[0];
-    assert_eq!(device.memory_mib, agent_host::info::look().memory_mib);
+    assert_eq!(device.memory_mib, agent_host::info::detect().memory_mib);
     assert!(device.model.starts_with("GB10-"), "{}", device.model);
     assert_eq!(nvml.memory_caps()["GPU-1"], MemoryCap::Watch);
     let sample = sample_of(&nvml, "GPU-1");
-    assert_eq!(sample.condition, DeviceCondition::Answers);
+    assert_eq!(sample.condition, DeviceCondition::Responsive);
     assert_eq!(sample.value(Q::Utilization), Some(12.0));
     assert_eq!(sample.value(Q::MemoryUsed), None);
     assert_eq!(nvml.read().unwrap().processes[0].memory_mib, Some(1_000));
 }
 
 #[test]
-fn what_is_wrong_with_gpus_that_runs_cannot_have_is_told_with_what_to_do() {
+fn reports_cause_and_remedy_for_unusable_gpus() {
     let with = |name: &str, value: Value| {
-        let mut wrong = board(1);
-        wrong[name] = value;
-        wrong
+        let mut faulty = board(1);
+        faulty[name] = value;
+        faulty
     };
     // NVML_ERROR_NO_PERMISSION, NVML_ERROR_RESET_REQUIRED and NVML_ERROR_UNKNOWN.
     let fails = |error: u32| with("fails", json!({"nvmlDeviceGetHandleByIndex_v2": error}));
-    for (wrong, what, remedy) in [
+    for (faulty, what, remedy) in [
         (
             with("is_lost", true.into()),
             "GPU 0 has fallen off the bus",
@@ -786,23 +798,23 @@ fn what_is_wrong_with_gpus_that_runs_cannot_have_is_told_with_what_to_do() {
         (fails(16), "reset", "--gpu-reset -i 0"),
         (fails(999), "cannot be used", "dmesg"),
     ] {
-        let alone = Library::new(&machine(std::slice::from_ref(&wrong))).unwrap();
-        let none = open_before(&alone, PATIENCE, None).unwrap_err();
-        assert_eq!((none.trouble, none.missing), (None, 1), "{what}");
-        let library = Library::new(&machine(&[wrong, board(2)])).unwrap();
+        let alone = Library::new(&machine(std::slice::from_ref(&faulty))).unwrap();
+        let none = open_with_cache(&alone, TIMEOUT, None).unwrap_err();
+        assert_eq!((none.problem, none.missing), (None, 1), "{what}");
+        let library = Library::new(&machine(&[faulty, board(2)])).unwrap();
         let nvml = open(&library).expect("the other one is there");
         assert_eq!((nvml.devices().len(), nvml.missing()), (1, 1), "{what}");
         assert_eq!(nvml.unusable(), &none.unusable);
-        let told = nvml.unusable().first().unwrap();
+        let unusable = nvml.unusable().first().unwrap();
         assert!(
-            told.what.contains(what) && told.remedy.contains(remedy),
-            "{told:?}"
+            unusable.what.contains(what) && unusable.remedy.contains(remedy),
+            "{unusable:?}"
         );
     }
 }
 
 #[test]
-fn what_goes_over_pcie_is_told_as_the_driver_measures_it() {
+fn pcie_throughput_uses_driver_measurement() {
     let mut busy = board(1);
     // 63 GB/s, at which a counter of 32 bits wraps fifteen times a second.
     busy["pcie_sent"] = 63_000_000.into();
@@ -816,12 +828,12 @@ fn what_goes_over_pcie_is_told_as_the_driver_measures_it() {
         assert_eq!(sample.value(Q::PcieSent), Some(63e9));
         assert_eq!(sample.value(Q::PcieReceived), Some(0.0));
         script["devices"][0]["fields"]["197"] = counted.into();
-        library.say(&script).unwrap();
+        library.set_script(&script).unwrap();
     }
 }
 
 #[test]
-fn wiring_is_what_the_driver_says_of_each_pair() {
+fn derives_topology_from_pairwise_queries() {
     let wired = |number: u32, switch: u32, other: u32| {
         let mut board = board(number);
         board["pcie_switch"] = switch.into();
@@ -848,7 +860,7 @@ fn wiring_is_what_the_driver_says_of_each_pair() {
 }
 
 #[test]
-fn boards_are_linked_by_any_of_the_36_links_that_they_may_have() {
+fn topology_checks_all_36_nvlinks() {
     let linked = |number: u32, other: u32| {
         let mut board = board(number);
         let mut links = vec![String::new(); 35];

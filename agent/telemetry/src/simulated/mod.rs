@@ -5,16 +5,16 @@
 
 pub(crate) mod readings;
 
-use agent_core::{Device, Wiring};
+use agent_core::{Device, DeviceTopology};
 use std::str::FromStr;
 
 /// Most devices in one simulated node. A real one has at most 16; this leaves room for tests of scale.
-const LIMIT_DEVICES: u32 = 1_024;
+const MAX_DEVICES: u32 = 1_024;
 /// Most memory of one device, in GiB.
-const LIMIT_MEMORY_GIB: u64 = 1_024;
+const MAX_MEMORY_GIB: u64 = 1_024;
 
 /// Memory of models as they are mostly sold, where the user leaves it out.
-const KNOWN_GIB: [(&str, u64); 18] = [
+const DEFAULT_MEMORY_GIB: [(&str, u64); 18] = [
     ("T4", 16),
     ("P100", 16),
     ("V100", 32),
@@ -35,16 +35,16 @@ const KNOWN_GIB: [(&str, u64); 18] = [
     ("RTX-A6000", 48),
 ];
 
-const FORM: &str = "write COUNTxMODEL-MEMORYG, such as 8xA100-80G, 1xH100-80G or 4xT4 (a known model needs no memory), and /N behind it for NVLink islands of N";
+const SYNTAX_HINT: &str = "write COUNTxMODEL-MEMORYG, such as 8xA100-80G, 1xH100-80G or 4xT4 (a known model needs no memory), and /N behind it for NVLink islands of N";
 
 /// Why a description of simulated devices was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SimulatedDevicesError {
     /// Not of the form at all.
-    #[error("devices {0:?} are not of the form; {FORM}")]
-    Form(String),
+    #[error("devices {0:?} are not of the form; {SYNTAX_HINT}")]
+    Syntax(String),
     /// The count is not a number, or out of range.
-    #[error("devices {value:?}: count {count:?} must be 1 to {LIMIT_DEVICES}; {FORM}")]
+    #[error("devices {value:?}: count {count:?} must be 1 to {MAX_DEVICES}; {SYNTAX_HINT}")]
     Count {
         /// What was given.
         value: String,
@@ -52,7 +52,9 @@ pub enum SimulatedDevicesError {
         count: String,
     },
     /// The model has letters that a model cannot have.
-    #[error("devices {value:?}: model {model:?} must be letters, digits, dots and dashes; {FORM}")]
+    #[error(
+        "devices {value:?}: model {model:?} must be letters, digits, dots and dashes; {SYNTAX_HINT}"
+    )]
     Model {
         /// What was given.
         value: String,
@@ -60,7 +62,7 @@ pub enum SimulatedDevicesError {
         model: String,
     },
     /// The memory is out of range.
-    #[error("devices {value:?}: memory {memory:?} must be 1G to {LIMIT_MEMORY_GIB}G; {FORM}")]
+    #[error("devices {value:?}: memory {memory:?} must be 1G to {MAX_MEMORY_GIB}G; {SYNTAX_HINT}")]
     Memory {
         /// What was given.
         value: String,
@@ -68,7 +70,9 @@ pub enum SimulatedDevicesError {
         memory: String,
     },
     /// The size of islands does not divide the devices.
-    #[error("devices {value:?}: islands of {island:?} must divide its {count} devices; {FORM}")]
+    #[error(
+        "devices {value:?}: islands of {island:?} must divide its {count} devices; {SYNTAX_HINT}"
+    )]
     Island {
         /// What was given.
         value: String,
@@ -100,9 +104,9 @@ impl FromStr for SimulatedDevices {
         let (count, model) = devices
             .split_once(['x', 'X'])
             .filter(|(count, model)| !count.is_empty() && !model.is_empty())
-            .ok_or_else(|| SimulatedDevicesError::Form(value.to_owned()))?;
+            .ok_or_else(|| SimulatedDevicesError::Syntax(value.to_owned()))?;
         let number = count.parse().ok().filter(|number| {
-            (1..=LIMIT_DEVICES).contains(number) && count.bytes().all(|byte| byte.is_ascii_digit())
+            (1..=MAX_DEVICES).contains(number) && count.bytes().all(|byte| byte.is_ascii_digit())
         });
         let count = number.ok_or_else(|| SimulatedDevicesError::Count {
             value: value.to_owned(),
@@ -119,10 +123,10 @@ impl FromStr for SimulatedDevices {
                 })
             })
             .transpose()?;
-        let letters_are_right = model
+        let has_valid_characters = model
             .chars()
             .all(|letter| letter.is_ascii_alphanumeric() || letter == '-' || letter == '.');
-        if !letters_are_right || model.starts_with('-') || model.ends_with('-') {
+        if !has_valid_characters || model.starts_with('-') || model.ends_with('-') {
             return Err(SimulatedDevicesError::Model {
                 value: value.to_owned(),
                 model: model.to_owned(),
@@ -131,14 +135,14 @@ impl FromStr for SimulatedDevices {
         let (family, memory_gib) = match memory_suffix(model) {
             Some((family, memory)) => {
                 let gib = memory[..memory.len() - 1].parse().ok();
-                let gib = gib.filter(|gib| (1..=LIMIT_MEMORY_GIB).contains(gib));
+                let gib = gib.filter(|gib| (1..=MAX_MEMORY_GIB).contains(gib));
                 let gib = gib.ok_or_else(|| SimulatedDevicesError::Memory {
                     value: value.to_owned(),
                     memory: memory.to_owned(),
                 })?;
                 (family.to_owned(), gib)
             }
-            None => KNOWN_GIB
+            None => DEFAULT_MEMORY_GIB
                 .iter()
                 .find(|(known, _)| known.eq_ignore_ascii_case(model))
                 .map(|(known, gib)| ((*known).to_owned(), *gib))
@@ -170,9 +174,9 @@ pub fn devices(node: &str, groups: &[SimulatedDevices]) -> Vec<Device> {
     let mut islands_before = 0;
     let mut devices = Vec::new();
     for group in groups {
-        for within in 0..group.count {
+        for position in 0..group.count {
             let index = devices.len() as u32;
-            let island = group.island.map(|size| islands_before + within / size);
+            let island = group.island.map(|size| islands_before + position / size);
             devices.push(Device {
                 id: format!("SIM-{node}-{index}"),
                 index,
@@ -180,9 +184,9 @@ pub fn devices(node: &str, groups: &[SimulatedDevices]) -> Vec<Device> {
                 memory_mib: group.memory_mib,
                 simulated: true,
                 // Of an island nothing more is made up than that it is one.
-                wiring: Wiring {
+                wiring: DeviceTopology {
                     nvlink_island: island,
-                    ..Wiring::default()
+                    ..DeviceTopology::default()
                 },
             });
         }
@@ -213,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_are_read_with_their_memory_or_the_known_one() {
+    fn parses_explicit_and_default_memory_sizes() {
         let table = [
             ("8xA100-80G", 8, "A100-80G", 81_920),
             ("1xT4", 1, "T4-16G", 16_384),
@@ -233,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_devices_are_refused_with_value_form_and_examples() {
+    fn parse_errors_include_value_and_examples() {
         for text in [
             "",
             "8",
@@ -264,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn islands_are_numbered_through_the_node_and_only_where_they_are_asked_for() {
+    fn numbers_islands_consecutively_across_groups() {
         let groups = [
             parse("4xA100-80G/2").unwrap(),
             parse("1xT4").unwrap(),
@@ -279,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn mixed_models_get_one_row_of_indexes_and_stable_ids() {
+    fn mixed_models_get_consecutive_indices_and_stable_ids() {
         let groups = [parse("2xA100-80G").unwrap(), parse("1xT4").unwrap()];
         let devices = devices("rig", &groups);
         let seen: Vec<(&str, u32, &str, bool)> = devices

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Readings by index of the device, or `*`.
-pub(crate) type Readings = BTreeMap<String, Told>;
+pub(crate) type Readings = BTreeMap<String, SimulatedReading>;
 
 /// What the file says of one device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Told {
+pub(crate) struct SimulatedReading {
     /// Of its compute.
     #[serde(default)]
     used_percent: Option<f64>,
@@ -41,17 +41,17 @@ pub(crate) fn read(path: &Path) -> Readings {
 }
 
 /// The sample of one device.
-pub(crate) fn sample(device: &Device, told: &Readings) -> DeviceSample {
-    let told = told
+pub(crate) fn sample(device: &Device, readings: &Readings) -> DeviceSample {
+    let readings = readings
         .get(&device.index.to_string())
-        .or_else(|| told.get("*"))
+        .or_else(|| readings.get("*"))
         .copied()
         .unwrap_or_default();
     let values = [
-        (Quantity::Utilization, told.used_percent),
+        (Quantity::Utilization, readings.used_percent),
         (
             Quantity::MemoryUsed,
-            told.memory_used_mib.map(|mib| mib as f64),
+            readings.memory_used_mib.map(|mib| mib as f64),
         ),
     ];
     DeviceSample {
@@ -70,16 +70,16 @@ mod tests {
     use crate::simulated;
 
     #[test]
-    fn a_file_says_what_simulated_devices_are_used_and_nothing_is_made_up() {
+    fn reports_only_readings_present_in_file() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("readings.json");
         let devices = simulated::devices("rig", &["3xT4".parse().expect("devices")]);
         let used = |text: &str| -> Vec<_> {
             std::fs::write(&path, text).expect("written");
-            let told = read(&path);
+            let readings = read(&path);
             devices
                 .iter()
-                .map(|device| sample(device, &told))
+                .map(|device| sample(device, &readings))
                 .map(|sample| {
                     let value = |quantity| sample.value(quantity);
                     (value(Quantity::Utilization), value(Quantity::MemoryUsed))

@@ -31,33 +31,33 @@ pub async fn call(
     headers: &[(&str, &str)],
     body: &str,
     callers: usize,
-    ends: Instant,
+    deadline: Instant,
 ) -> Result<Vec<Duration>> {
     let mut output = PREFACE.to_vec();
-    frame(&mut output, SETTINGS, 0, 0, &[]);
+    write_frame(&mut output, SETTINGS, 0, 0, &[]);
     // Room for all answers of a round. The servers' windows never fill up with so few small requests in flight.
-    frame(
+    write_frame(
         &mut output,
         WINDOW_UPDATE,
         0,
         0,
         &(1u32 << 30).to_be_bytes(),
     );
-    let mut first = Some(spelled_out(headers));
+    let mut first = Some(encode_literal_headers(headers));
     let entries = NEWEST_ENTRY..NEWEST_ENTRY + headers.len() as u8;
     let indexed: Vec<u8> = entries.rev().collect();
-    let (mut times, mut input, mut asked) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let (mut times, mut input, mut in_flight) = (Vec::new(), Vec::new(), BTreeMap::new());
     let mut next_id = 1;
     loop {
-        while asked.len() < callers && Instant::now() < ends {
+        while in_flight.len() < callers && Instant::now() < deadline {
             let block = first.take();
             let block = block.as_ref().unwrap_or(&indexed);
-            frame(&mut output, HEADERS, END_HEADERS, next_id, block);
-            frame(&mut output, DATA, END_STREAM, next_id, body.as_bytes());
-            asked.insert(next_id, Instant::now());
+            write_frame(&mut output, HEADERS, END_HEADERS, next_id, block);
+            write_frame(&mut output, DATA, END_STREAM, next_id, body.as_bytes());
+            in_flight.insert(next_id, Instant::now());
             next_id += 2;
         }
-        if asked.is_empty() {
+        if in_flight.is_empty() {
             return Ok(times);
         }
         stream.write_all(&output).await?;
@@ -70,9 +70,14 @@ pub async fn call(
             match kind {
                 HEADERS => ensure!(payload.first() == Some(&STATUS_200), "not status 200"),
                 DATA if flags & END_STREAM != 0 => {
-                    times.push(asked.remove(&id).context("an unknown stream")?.elapsed());
+                    times.push(
+                        in_flight
+                            .remove(&id)
+                            .context("an unknown stream")?
+                            .elapsed(),
+                    );
                 }
-                SETTINGS if flags & ACK == 0 => frame(&mut output, SETTINGS, ACK, 0, &[]),
+                SETTINGS if flags & ACK == 0 => write_frame(&mut output, SETTINGS, ACK, 0, &[]),
                 DATA | SETTINGS | WINDOW_UPDATE => {}
                 _ => bail!("a frame of type {kind}: {payload:?}"),
             }
@@ -82,7 +87,7 @@ pub async fn call(
 }
 
 /// The header block of a connection's first request. Names and values must be shorter than 127 bytes.
-fn spelled_out(headers: &[(&str, &str)]) -> Vec<u8> {
+fn encode_literal_headers(headers: &[(&str, &str)]) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in headers {
         block.push(LITERAL);
@@ -94,7 +99,7 @@ fn spelled_out(headers: &[(&str, &str)]) -> Vec<u8> {
     block
 }
 
-fn frame(output: &mut Vec<u8>, kind: u8, flags: u8, id: u32, payload: &[u8]) {
+fn write_frame(output: &mut Vec<u8>, kind: u8, flags: u8, id: u32, payload: &[u8]) {
     output.extend(&(payload.len() as u32).to_be_bytes()[1..]);
     output.extend([kind, flags]);
     output.extend(id.to_be_bytes());

@@ -3,7 +3,7 @@
 
 use crate::http2;
 use anyhow::{Context as _, Result, ensure};
-use platform_transport::{SERVER_NAME, plain_config};
+use platform_transport::{SERVER_NAME, anonymous_client_config};
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -35,7 +35,7 @@ const HEADERS: &[(&str, &str)] = &[
     ("content-length", "44"),
 ];
 const BODY: &str = r#"{"rows": [{"tenure": 12, "charges": 29.85}]}"#;
-const ANSWER: &str = "HTTP/1.1 200 OK\r\nserver: tiny\r\ncontent-type: application/json\r\ncontent-length: 56\r\n\r\n\
+const RESPONSE: &str = "HTTP/1.1 200 OK\r\nserver: tiny\r\ncontent-type: application/json\r\ncontent-length: 56\r\n\r\n\
     {\"predictions\": [0.25], \"model\": \"tiny\", \"version\": \"1\"}";
 
 /// Callers that share one HTTP/2 connection.
@@ -60,26 +60,26 @@ pub struct Load {
     pub protocol: Protocol,
     pub callers: usize,
     /// Each caller asks once in so long; `None`: again as soon as it is answered, as callers by HTTP/2 always do.
-    pub every: Option<Duration>,
+    pub interval: Option<Duration>,
 }
 
 /// What callers have seen.
-pub struct Seen {
+pub struct LoadResult {
     /// How long each answer took, sorted.
     pub times: Vec<Duration>,
-    pub took: Duration,
+    pub elapsed: Duration,
 }
 
 impl Load {
     /// Opens the callers' connections. `authority` has signed the proxy's certificate.
-    pub async fn connect(self, address: SocketAddr, authority: &str) -> Result<Vec<Stream>> {
+    pub async fn connect(self, address: SocketAddr, ca_pem: &str) -> Result<Vec<Stream>> {
         let (connections, alpn) = match self.protocol {
             Protocol::Plain | Protocol::Tls => (self.callers, "http/1.1"),
             Protocol::Http2 => (self.callers / STREAMS, "h2"),
         };
-        let mut trust = plain_config(Some(authority))?;
-        trust.alpn_protocols = vec![alpn.into()];
-        let tls = TlsConnector::from(Arc::new(trust));
+        let mut tls_config = anonymous_client_config(Some(ca_pem))?;
+        tls_config.alpn_protocols = vec![alpn.into()];
+        let tls = TlsConnector::from(Arc::new(tls_config));
         let mut streams = Vec::new();
         for _ in 0..connections {
             let stream = TcpStream::connect(address).await?;
@@ -93,52 +93,54 @@ impl Load {
     }
 
     /// Sends requests on them for so long.
-    pub async fn run(self, streams: Vec<Stream>, length: Duration) -> Result<Seen> {
+    pub async fn run(self, streams: Vec<Stream>, duration: Duration) -> Result<LoadResult> {
         let connections = streams.len();
-        let mut calling = JoinSet::new();
-        let began = Instant::now();
-        let ends = began + length;
+        let mut tasks = JoinSet::new();
+        let started = Instant::now();
+        let deadline = started + duration;
         for (number, stream) in streams.into_iter().enumerate() {
             // Not all at once.
-            let first = |every| began + every * number as u32 / connections as u32;
-            let turns = self
-                .every
-                .map(|every| interval_at(first(every).into(), every));
+            let first = |interval| started + interval * number as u32 / connections as u32;
+            let ticker = self
+                .interval
+                .map(|interval| interval_at(first(interval).into(), interval));
             match self.protocol {
-                Protocol::Http2 => calling.spawn(http2::call(stream, HEADERS, BODY, STREAMS, ends)),
-                _ => calling.spawn(call(stream, turns, ends)),
+                Protocol::Http2 => {
+                    tasks.spawn(http2::call(stream, HEADERS, BODY, STREAMS, deadline))
+                }
+                _ => tasks.spawn(call(stream, ticker, deadline)),
             };
         }
         let mut times = Vec::new();
-        while let Some(called) = calling.join_next().await {
-            times.extend(called??);
+        while let Some(result) = tasks.join_next().await {
+            times.extend(result??);
         }
-        let took = began.elapsed();
+        let elapsed = started.elapsed();
         ensure!(!times.is_empty(), "nothing was answered");
         times.sort();
-        Ok(Seen { times, took })
+        Ok(LoadResult { times, elapsed })
     }
 }
 
 /// One caller by HTTP/1.1. Returns how long each answer took.
 async fn call(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    mut turns: Option<Interval>,
-    ends: Instant,
+    mut ticker: Option<Interval>,
+    deadline: Instant,
 ) -> Result<Vec<Duration>> {
     let request = [HEAD, BODY].concat();
     let (mut times, mut buffer) = (Vec::new(), Vec::new());
-    while Instant::now() < ends {
-        if let Some(turns) = &mut turns {
-            turns.tick().await;
+    while Instant::now() < deadline {
+        if let Some(ticker) = &mut ticker {
+            ticker.tick().await;
         }
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         stream.write_all(request.as_bytes()).await?;
         stream.flush().await?;
         read_message(&mut stream, &mut buffer)
             .await?
             .context("no answer")?;
-        times.push(asked.elapsed());
+        times.push(sent_at.elapsed());
         ensure!(
             buffer.starts_with(b"HTTP/1.1 200 "),
             "{}",
@@ -158,7 +160,7 @@ pub async fn replica(socket: &Path) -> Result<()> {
         tokio::spawn(async move {
             let mut buffer = Vec::new();
             while read_message(&mut stream, &mut buffer).await?.is_some() {
-                stream.write_all(ANSWER.as_bytes()).await?;
+                stream.write_all(RESPONSE.as_bytes()).await?;
                 buffer.clear();
             }
             anyhow::Ok(())
@@ -191,8 +193,8 @@ async fn read_message(
                         .ok()
                 })?
             });
-        let whole = head + 4 + length.context("a message without a length")?;
-        while buffer.len() < whole {
+        let total_length = head + 4 + length.context("a message without a length")?;
+        while buffer.len() < total_length {
             ensure!(stream.read_buf(buffer).await? > 0, "a message broke off");
         }
         return Ok(Some(()));

@@ -15,7 +15,7 @@ use load::{Load, Protocol};
 use peer::Nginx;
 use platform_benches::{cpu_seconds, percentile_ms, print};
 use platform_proto::http::{ModelRoute, ReplicaRoute, RouteTable, VersionRoute, Whoami};
-use platform_transport::{Authority, Request};
+use platform_transport::{CertificateAuthority, SigningRequest};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::convert::Infallible;
@@ -32,23 +32,23 @@ const ROUND: Duration = Duration::from_millis(800);
 const WARM_UP: Duration = Duration::from_millis(200);
 
 const LOADS: [Load; 6] = [
-    full(Protocol::Plain, 4),
-    full(Protocol::Plain, 32),
-    full(Protocol::Plain, 256),
-    full(Protocol::Tls, 32),
-    full(Protocol::Http2, 32),
+    saturating(Protocol::Plain, 4),
+    saturating(Protocol::Plain, 32),
+    saturating(Protocol::Plain, 256),
+    saturating(Protocol::Tls, 32),
+    saturating(Protocol::Http2, 32),
     // 4,000 requests a second, which leaves the processors idle in between.
     Load {
-        every: Some(Duration::from_millis(8)),
-        ..full(Protocol::Plain, 32)
+        interval: Some(Duration::from_millis(8)),
+        ..saturating(Protocol::Plain, 32)
     },
 ];
 
-const fn full(protocol: Protocol, callers: usize) -> Load {
+const fn saturating(protocol: Protocol, callers: usize) -> Load {
     Load {
         protocol,
         callers,
-        every: None,
+        interval: None,
     }
 }
 
@@ -72,10 +72,10 @@ fn main() -> Result<()> {
 }
 
 async fn serve(coordinator: &str, certificate: Option<Certificate>) -> Result<()> {
-    let here = "127.0.0.1:0".parse()?;
+    let address = "127.0.0.1:0".parse()?;
     let config = GatewayConfig {
         certificate,
-        ..GatewayConfig::new(here, coordinator.to_owned(), "gateway".to_owned())
+        ..GatewayConfig::new(address, coordinator.to_owned(), "gateway".to_owned())
     };
     let gateway = gateway::start(config, Default::default()).await?;
     println!("{}", gateway.address);
@@ -84,22 +84,22 @@ async fn serve(coordinator: &str, certificate: Option<Certificate>) -> Result<()
 }
 
 /// A part of the measurement in a process of its own, ended with it.
-struct Part(Child);
+struct ChildGuard(Child);
 
-impl Part {
+impl ChildGuard {
     /// Answers its first line too: it is ready then.
     fn start(arguments: &[&str]) -> Result<(Self, String)> {
         let mut command = Command::new(std::env::current_exe()?);
         let child = command.args(arguments).stdout(Stdio::piped()).spawn()?;
-        let mut part = Self(child);
+        let mut guard = Self(child);
         let mut line = String::new();
-        let stdout = part.0.stdout.take().context("no output")?;
+        let stdout = guard.0.stdout.take().context("no output")?;
         std::io::BufReader::new(stdout).read_line(&mut line)?;
-        Ok((part, line.trim().to_owned()))
+        Ok((guard, line.trim().to_owned()))
     }
 }
 
-impl Drop for Part {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -115,11 +115,11 @@ async fn compare() -> Result<()> {
             .context("a path that is no text")
     };
     let socket = folder.join("replica");
-    let authority = certify(folder)?;
-    let (_replica, _) = Part::start(&["replica", &text(&socket)?])?;
+    let ca = write_certificate(folder)?;
+    let (_replica, _) = ChildGuard::start(&["replica", &text(&socket)?])?;
     let coordinator = coordinator(&socket).await?;
-    let plain = Part::start(&["gateway", &coordinator])?;
-    let tls = Part::start(&["gateway", &coordinator, &text(folder)?])?;
+    let plain = ChildGuard::start(&["gateway", &coordinator])?;
+    let tls = ChildGuard::start(&["gateway", &coordinator, &text(folder)?])?;
     let Some(nginx) = Nginx::start(folder, &socket)? else {
         return Ok(());
     };
@@ -128,46 +128,46 @@ async fn compare() -> Result<()> {
             Protocol::Plain => (&plain, nginx.plain),
             Protocol::Tls | Protocol::Http2 => (&tls, nginx.tls),
         };
-        let mut sides = [
-            Side::new(address.parse()?, vec![gateway.0.id()]),
-            Side::new(nginx_address, nginx.processes()?),
+        let mut proxies = [
+            ProxyUnderTest::new(address.parse()?, vec![gateway.0.id()]),
+            ProxyUnderTest::new(nginx_address, nginx.worker_pids()?),
         ];
-        for side in &sides {
+        for proxy in &proxies {
             // Connections to the replica, caches and the token are warm for both.
-            let streams = load.connect(side.address, &authority).await?;
+            let streams = load.connect(proxy.address, &ca).await?;
             load.run(streams, WARM_UP).await?;
         }
         for _ in 0..ROUNDS {
-            for side in &mut sides {
-                side.round(load, &authority).await?;
+            for proxy in &mut proxies {
+                proxy.round(load, &ca).await?;
             }
         }
-        report(load, &sides)?;
+        report(load, &proxies)?;
     }
     Ok(())
 }
 
 /// Writes the certificate that both show, `chain.pem` and `key.pem`. Returns that of its authority.
-fn certify(folder: &Path) -> Result<String> {
+fn write_certificate(folder: &Path) -> Result<String> {
     let now = SystemTime::now();
-    let (authority, request) = (Authority::new(now)?, Request::new()?);
+    let (ca, request) = (CertificateAuthority::new(now)?, SigningRequest::new()?);
     let subject = "platform://coordinator/1/bench"
         .parse()
         .ok()
         .context("no subject")?;
-    let chain = authority.certify(&request.request_pem, &subject, &[], now)?;
+    let chain = ca.issue(&request.request_pem, &subject, &[], now)?;
     fs::write(folder.join("chain.pem"), chain)?;
     fs::write(folder.join("key.pem"), request.key_pem)?;
-    Ok(authority.certificate_pem().to_owned())
+    Ok(ca.certificate_pem().to_owned())
 }
 
-fn report(load: Load, [gateway, nginx]: &[Side; 2]) -> Result<()> {
+fn report(load: Load, [gateway, nginx]: &[ProxyUnderTest; 2]) -> Result<()> {
     let ratio = |figure: fn(&Round) -> f64| {
         let ratios = gateway.rounds.iter().zip(&nginx.rounds);
         median(ratios.map(|(gateway, nginx)| figure(gateway) / figure(nginx)))
     };
     let p99_ratio = ratio(|round| round.p99_ms);
-    let (value, unit, aim) = match load.every {
+    let (value, unit, target) = match load.interval {
         None => (
             ratio(|round| round.per_second),
             "times the requests/s of nginx",
@@ -179,21 +179,21 @@ fn report(load: Load, [gateway, nginx]: &[Side; 2]) -> Result<()> {
             "at most 1",
         ),
     };
-    let more = json!({
+    let details = json!({
         "protocol": load.protocol,
         "callers": load.callers,
         "p99_ratio": p99_ratio,
-        "processor_time_ratio": ratio(|round| round.processor_us),
-        "gateway": gateway.figures(),
-        "nginx": nginx.figures(),
+        "processor_time_ratio": ratio(|round| round.cpu_us),
+        "gateway": gateway.summary(),
+        "nginx": nginx.summary(),
         "load_average": fs::read_to_string("/proc/loadavg")?.split(' ').next(),
     });
-    print("gateway", value, unit, aim, more);
+    print("gateway", value, unit, target, details);
     Ok(())
 }
 
 /// One of the two, and what was seen through it.
-struct Side {
+struct ProxyUnderTest {
     address: SocketAddr,
     processes: Vec<u32>,
     rounds: Vec<Round>,
@@ -202,12 +202,12 @@ struct Side {
 struct Round {
     per_second: f64,
     /// Of the proxy alone, for each request.
-    processor_us: f64,
+    cpu_us: f64,
     p50_ms: f64,
     p99_ms: f64,
 }
 
-impl Side {
+impl ProxyUnderTest {
     fn new(address: SocketAddr, processes: Vec<u32>) -> Self {
         Self {
             address,
@@ -223,30 +223,30 @@ impl Side {
             .sum()
     }
 
-    async fn round(&mut self, load: Load, authority: &str) -> Result<()> {
+    async fn round(&mut self, load: Load, ca: &str) -> Result<()> {
         // Handshakes are not measured.
-        let streams = load.connect(self.address, authority).await?;
+        let streams = load.connect(self.address, ca).await?;
         let before = self.processor_seconds()?;
-        let seen = load.run(streams, ROUND).await?;
+        let result = load.run(streams, ROUND).await?;
         let processor = self.processor_seconds()? - before;
-        let requests = seen.times.len() as f64;
+        let requests = result.times.len() as f64;
         self.rounds.push(Round {
-            per_second: requests / seen.took.as_secs_f64(),
-            processor_us: processor * 1e6 / requests,
-            p50_ms: percentile_ms(&seen.times, 0.5),
-            p99_ms: percentile_ms(&seen.times, 0.99),
+            per_second: requests / result.elapsed.as_secs_f64(),
+            cpu_us: processor * 1e6 / requests,
+            p50_ms: percentile_ms(&result.times, 0.5),
+            p99_ms: percentile_ms(&result.times, 0.99),
         });
         Ok(())
     }
 
-    fn figures(&self) -> Value {
+    fn summary(&self) -> Value {
         let figure = |figure: fn(&Round) -> f64| {
             let value = median(self.rounds.iter().map(figure));
             (value * 1000.0).round() / 1000.0
         };
         json!({
             "requests_per_second": figure(|round| round.per_second),
-            "processor_us_a_request": figure(|round| round.processor_us),
+            "processor_us_a_request": figure(|round| round.cpu_us),
             "p50_ms": figure(|round| round.p50_ms),
             "p99_ms": figure(|round| round.p99_ms),
         })

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const UP_WITHIN: Duration = Duration::from_secs(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running nginx. Dropping it ends it.
 pub struct Nginx {
@@ -29,13 +29,16 @@ impl Nginx {
             let (plain, tls) = (free()?, free()?);
             (plain.local_addr()?, tls.local_addr()?)
         };
-        let own = folder.join("nginx");
-        fs::create_dir_all(&own)?;
-        fs::write(own.join("nginx.conf"), configuration(plain, tls, replica))?;
+        let prefix = folder.join("nginx");
+        fs::create_dir_all(&prefix)?;
+        fs::write(
+            prefix.join("nginx.conf"),
+            configuration(plain, tls, replica),
+        )?;
         let mut command = Command::new("nginx");
         command
             .arg("-p")
-            .arg(&own)
+            .arg(&prefix)
             .args(["-c", "nginx.conf", "-e", "error.log"]);
         let master = command
             .stdin(Stdio::null())
@@ -44,14 +47,14 @@ impl Nginx {
         let nginx = Self { plain, tls, master };
         let started = Instant::now();
         while TcpStream::connect(tls).is_err() {
-            anyhow::ensure!(started.elapsed() < UP_WITHIN, "nginx does not answer");
+            anyhow::ensure!(started.elapsed() < STARTUP_TIMEOUT, "nginx does not answer");
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(Some(nginx))
     }
 
     /// Those that pass requests on: the master only watches them.
-    pub fn processes(&self) -> Result<Vec<u32>> {
+    pub fn worker_pids(&self) -> Result<Vec<u32>> {
         let master = self.master.id();
         let children = fs::read_to_string(format!("/proc/{master}/task/{master}/children"))?;
         let children = children.split_whitespace().map(str::parse);

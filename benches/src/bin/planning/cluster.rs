@@ -2,12 +2,12 @@
 //! asked of it: fractions, single GPUs, pairs, whole nodes and gangs of four nodes, by turns over the teams.
 
 use anyhow::Context as _;
-use coordinator_core::commands::{self, Command, Entry, MemberReport, QuotaChange};
-use coordinator_core::runs::{EndKind, MemberEnd};
+use coordinator_core::commands::{self, Command, Entry, QuotaChange, RankReport};
+use coordinator_core::runs::{EndKind, RankEnd};
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::{Plan, Planner};
 use platform_benches::{GPUS_PER_NODE, node, spec};
-use platform_spec::{MemberKey, MemberPhase, PoolName, RunId, TenantName, UserName, WorkloadSpec};
+use platform_spec::{PoolName, RankKey, RankPhase, RunId, TenantName, UserName, WorkloadSpec};
 use std::time::Duration;
 
 pub const DEPARTMENTS: usize = 20;
@@ -17,7 +17,7 @@ pub struct Cluster {
     pub state: State,
     pub planner: Planner,
     /// A run that asks for nothing yet.
-    pub bare: WorkloadSpec,
+    pub base_spec: WorkloadSpec,
     /// Time limits that runs have by turns, the same for all of a team's equal runs; empty: none has one.
     pub limits_ms: &'static [u64],
     now_us: u64,
@@ -28,7 +28,7 @@ impl Cluster {
         let mut cluster = Self {
             state: State::default(),
             planner: Planner::default(),
-            bare: spec()?,
+            base_spec: spec()?,
             limits_ms: &[],
             now_us: 1,
         };
@@ -65,8 +65,8 @@ impl Cluster {
         };
         let events = self.state.apply(self.state.index() + 1, &entry);
         for event in &events {
-            if let Event::Rejected { refusal } = event {
-                anyhow::bail!("refused: {}", refusal.message);
+            if let Event::Rejected { refusal: rejection } = event {
+                anyhow::bail!("refused: {}", rejection.message);
             }
         }
         // Nobody reads the books here, and they must not fill the memory.
@@ -101,30 +101,30 @@ impl Cluster {
 
     /// Submits the next of the mix.
     pub fn submit(&mut self, number: usize) -> anyhow::Result<()> {
-        let (gpus, share, members) = match number % 16 {
+        let (gpus, share, ranks) = match number % 16 {
             0 => (Some(8), None, 4),
             1 | 2 => (Some(8), None, 1),
             3..6 => (Some(2), None, 1),
             6..11 => (Some(1), None, 1),
             _ => (None, Some(500), 1),
         };
-        let asked = WorkloadSpec {
+        let workload = WorkloadSpec {
             gpus,
             gpu_share_milli: share,
-            nodes: members,
+            nodes: ranks,
             model: (number % 4 == 3).then(|| "bert-base".to_owned()),
             time_limit_ms: number
                 .checked_rem(self.limits_ms.len())
-                .map(|turn| self.limits_ms[turn]),
-            ..self.bare.clone()
+                .map(|index| self.limits_ms[index]),
+            ..self.base_spec.clone()
         };
         let tenant = TenantName::new(&format!("team-{}", number % TEAMS))?;
-        self.ask(asked, tenant)?;
+        self.submit_spec(workload, tenant)?;
         Ok(())
     }
 
     /// Submits one run.
-    pub fn ask(&mut self, spec: WorkloadSpec, tenant: TenantName) -> anyhow::Result<RunId> {
+    pub fn submit_spec(&mut self, spec: WorkloadSpec, tenant: TenantName) -> anyhow::Result<RunId> {
         let events = self.apply(Command::Submit(commands::Submit {
             spec: Box::new(WorkloadSpec {
                 tenant: Some(tenant.clone()),
@@ -145,36 +145,36 @@ impl Cluster {
     pub fn fill(&mut self) -> anyhow::Result<(usize, Duration, Duration)> {
         let (mut decisions, mut planned, mut applied) = (0, Duration::ZERO, Duration::ZERO);
         loop {
-            let started = ProcessorTime::now();
+            let started = ThreadCpuTime::now();
             let Plan { placements, .. } = plan(&mut self.planner, &self.state, self.now_us);
-            let took = started.elapsed();
+            let elapsed = started.elapsed();
             if placements.is_empty() {
                 return Ok((decisions, planned, applied));
             }
-            planned += took;
+            planned += elapsed;
             decisions += placements.len();
-            let started = ProcessorTime::now();
+            let started = ThreadCpuTime::now();
             self.apply(Command::Place(commands::Place { placements }))?;
             applied += started.elapsed();
         }
     }
 
     /// Lets time pass.
-    pub fn pass(&mut self, elapsed_us: u64) {
+    pub fn advance_time(&mut self, elapsed_us: u64) {
         self.now_us += elapsed_us;
     }
 
     /// Every run that was placed begins.
-    pub fn all_begin(&mut self) -> anyhow::Result<()> {
+    pub fn start_placed_runs(&mut self) -> anyhow::Result<()> {
         let placed: Vec<RunId> = self.state.active_runs().map(|run| run.id).collect();
         for run in placed {
-            self.report(run, MemberPhase::Running)?;
+            self.report(run, RankPhase::Running)?;
         }
         Ok(())
     }
 
     /// A run of one GPU that is active.
-    fn some_active(&self) -> anyhow::Result<RunId> {
+    fn active_single_gpu_run(&self) -> anyhow::Result<RunId> {
         self.state
             .active_runs()
             .find(|run| run.spec.gpus == Some(1))
@@ -183,14 +183,14 @@ impl Cluster {
     }
 
     /// Every member of a run says so.
-    fn report(&mut self, run: RunId, phase: MemberPhase) -> anyhow::Result<()> {
+    fn report(&mut self, run: RunId, phase: RankPhase) -> anyhow::Result<()> {
         let run = self.state.runs().get(&run).context("the run is known")?;
         let attempt = run.last_attempt().context("the run was placed")?;
         let reports: Vec<_> = (0_u32..)
             .zip(&attempt.members)
             .map(|(member, at)| {
-                let report = MemberReport {
-                    key: MemberKey {
+                let report = RankReport {
+                    key: RankKey {
                         run: run.id,
                         attempt: attempt.number,
                         member,
@@ -198,7 +198,7 @@ impl Cluster {
                     epoch: attempt.epoch,
                     phase,
                     detail: None,
-                    end: (phase == MemberPhase::Ended).then(|| MemberEnd {
+                    end: (phase == RankPhase::Ended).then(|| RankEnd {
                         kind: EndKind::Exited { code: 0 },
                         message: String::new(),
                     }),
@@ -220,31 +220,31 @@ impl Cluster {
     }
 
     /// One run of one GPU ends: the time of the plan after it, and what it keeps.
-    pub fn one_ends_beside_reservations(&mut self) -> anyhow::Result<(Duration, usize)> {
-        let run = self.some_active()?;
-        self.report(run, MemberPhase::Ended)?;
-        let started = ProcessorTime::now();
+    pub fn end_run_with_reservations(&mut self) -> anyhow::Result<(Duration, usize)> {
+        let run = self.active_single_gpu_run()?;
+        self.report(run, RankPhase::Ended)?;
+        let started = ThreadCpuTime::now();
         let Plan {
             placements,
             reservations,
             ..
         } = plan(&mut self.planner, &self.state, self.now_us);
-        let took = started.elapsed();
+        let elapsed = started.elapsed();
         self.apply(Command::Place(commands::Place { placements }))?;
-        Ok((took, reservations.len()))
+        Ok((elapsed, reservations.len()))
     }
 
     /// One run of one GPU ends; the time of the plan that gives out what came free, and of the one after
     /// it, which finds that nothing is left and nobody has to give way.
-    pub fn one_ends(&mut self) -> anyhow::Result<(Duration, Duration)> {
-        let run = self.some_active()?;
-        self.report(run, MemberPhase::Ended)?;
-        let started = ProcessorTime::now();
+    pub fn end_run(&mut self) -> anyhow::Result<(Duration, Duration)> {
+        let run = self.active_single_gpu_run()?;
+        self.report(run, RankPhase::Ended)?;
+        let started = ThreadCpuTime::now();
         let Plan { placements, .. } = plan(&mut self.planner, &self.state, self.now_us);
         let first = started.elapsed();
         anyhow::ensure!(!placements.is_empty(), "what came free is given out");
         self.apply(Command::Place(commands::Place { placements }))?;
-        let started = ProcessorTime::now();
+        let started = ThreadCpuTime::now();
         let after = plan(&mut self.planner, &self.state, self.now_us);
         let second = started.elapsed();
         anyhow::ensure!(after.is_empty(), "nothing is left to give");
@@ -266,9 +266,9 @@ impl Cluster {
 
 /// Processor time of this thread: what a decision costs, whoever else uses the machine.
 #[derive(Clone, Copy)]
-pub struct ProcessorTime(Duration);
+pub struct ThreadCpuTime(Duration);
 
-impl ProcessorTime {
+impl ThreadCpuTime {
     pub fn now() -> Self {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
         Self(Duration::new(

@@ -10,7 +10,7 @@
 mod cluster;
 
 use anyhow::Context as _;
-use cluster::{Cluster, DEPARTMENTS, ProcessorTime, TEAMS};
+use cluster::{Cluster, DEPARTMENTS, TEAMS, ThreadCpuTime};
 use coordinator_admission::runs;
 use coordinator_core::commands;
 use coordinator_scheduler::Plan;
@@ -25,7 +25,7 @@ const SIZES: [usize; 3] = [1_000, 10_000, 50_000];
 const FILLING_PER_NODE: usize = 6;
 const WAITING_PER_NODE: usize = 10;
 /// Members of the large gang, 8 GPUs each.
-const GANG_MEMBERS: u32 = 512;
+const GANG_NODES: u32 = 512;
 /// Time limits of what runs where devices are kept: an hour, four, twelve and a day.
 const TIME_LIMITS_MS: [u64; 4] = [3_600_000, 14_400_000, 43_200_000, 86_400_000];
 /// Repetitions of what takes too little time to be measured once; the median is told.
@@ -54,10 +54,10 @@ fn main() -> anyhow::Result<()> {
         arguments
     };
     // Each in a process of its own: memory that one size gave back would hide what the next one takes.
-    let this = std::env::current_exe().context("the path of this program")?;
+    let executable = std::env::current_exe().context("the path of this program")?;
     for nodes in sizes {
-        let status = Command::new(&this).arg(&nodes).status();
-        let status = status.with_context(|| format!("cannot start {}", this.display()))?;
+        let status = Command::new(&executable).arg(&nodes).status();
+        let status = status.with_context(|| format!("cannot start {}", executable.display()))?;
         anyhow::ensure!(status.success(), "with {nodes} nodes: {status}");
     }
     Ok(())
@@ -87,12 +87,12 @@ fn measure(nodes: usize) -> anyhow::Result<()> {
     let mut cluster = Cluster::new(nodes)?;
     let with_nodes = resident_bytes()?;
     large_gang(&mut cluster, nodes)?;
-    never(&cluster, nodes)?;
+    unschedulable_run(&cluster, nodes)?;
 
     // Asked for in all: what fills the cluster, and what waits behind it.
     let runs = nodes * (FILLING_PER_NODE + WAITING_PER_NODE);
     let empty = resident_bytes()?;
-    let started = ProcessorTime::now();
+    let started = ThreadCpuTime::now();
     for number in 0..runs {
         cluster.submit(number)?;
     }
@@ -131,9 +131,9 @@ fn measure(nodes: usize) -> anyhow::Result<()> {
     );
     let (mut first, mut second) = (Vec::new(), Vec::new());
     for _ in 0..REPETITIONS {
-        let (giving, finding_nothing) = cluster.one_ends()?;
-        first.push(giving);
-        second.push(finding_nothing);
+        let (reassigning, empty_plan) = cluster.end_run()?;
+        first.push(reassigning);
+        second.push(empty_plan);
     }
     print(
         "plan_when_one_ends",
@@ -158,19 +158,19 @@ fn reservations(nodes: usize) -> anyhow::Result<()> {
         cluster.submit(number)?;
     }
     cluster.fill()?;
-    cluster.all_begin()?;
-    cluster.pass(2 * cluster.state.policy().reservation_after_ms * 1000);
+    cluster.start_placed_runs()?;
+    cluster.advance_time(2 * cluster.state.policy().reservation_after_ms * 1000);
     // The first plan that keeps anything reads every node; those after it follow what has changed.
-    let (first, _) = cluster.one_ends_beside_reservations()?;
+    let (first, _) = cluster.end_run_with_reservations()?;
     let mut times = Vec::new();
-    let mut kept = 0;
+    let mut reserved = 0;
     for _ in 0..REPETITIONS {
-        cluster.pass(1_000_000);
-        let (took, reservations) = cluster.one_ends_beside_reservations()?;
-        times.push(took);
-        kept += reservations;
+        cluster.advance_time(1_000_000);
+        let (elapsed, reservations) = cluster.end_run_with_reservations()?;
+        times.push(elapsed);
+        reserved += reservations;
     }
-    anyhow::ensure!(kept > 0, "devices are kept for who has waited for long");
+    anyhow::ensure!(reserved > 0, "devices are kept for who has waited for long");
     print(
         "plan_when_one_ends_beside_reservations",
         median_ms(times.clone()),
@@ -179,7 +179,7 @@ fn reservations(nodes: usize) -> anyhow::Result<()> {
         json!({
             "nodes": nodes,
             "waiting": cluster.state.queues().waiting(&PoolName::default_pool()),
-            "reservations_of_a_plan": kept as f64 / REPETITIONS as f64,
+            "reservations_of_a_plan": reserved as f64 / REPETITIONS as f64,
             "worst_ms": times.iter().max().map(|worst| worst.as_secs_f64() * 1e3),
             "first_plan_ms": first.as_secs_f64() * 1e3,
         }),
@@ -189,29 +189,29 @@ fn reservations(nodes: usize) -> anyhow::Result<()> {
 
 /// A gang of 4,096 GPUs on the empty cluster: the plan alone, for it is not applied.
 fn large_gang(cluster: &mut Cluster, nodes: usize) -> anyhow::Result<()> {
-    if nodes < GANG_MEMBERS as usize {
+    if nodes < GANG_NODES as usize {
         return Ok(());
     }
     let gang = WorkloadSpec {
         gpus: Some(GPUS_PER_NODE),
-        nodes: GANG_MEMBERS,
-        ..cluster.bare.clone()
+        nodes: GANG_NODES,
+        ..cluster.base_spec.clone()
     };
     // The first plan of all reads every node; those after it follow what has changed.
     let share = WorkloadSpec {
         gpu_share_milli: Some(10),
-        ..cluster.bare.clone()
+        ..cluster.base_spec.clone()
     };
-    cluster.ask(share, TenantName::new("default")?)?;
+    cluster.submit_spec(share, TenantName::new("default")?)?;
     cluster.fill()?;
-    let run = cluster.ask(gang, TenantName::new("default")?)?;
+    let run = cluster.submit_spec(gang, TenantName::new("default")?)?;
     let mut times = Vec::new();
     for _ in 0..REPETITIONS {
-        let started = ProcessorTime::now();
+        let started = ThreadCpuTime::now();
         let plan = cluster.plan();
         times.push(started.elapsed());
         anyhow::ensure!(
-            plan.placements.len() == 1 && plan.placements[0].members.len() == GANG_MEMBERS as usize,
+            plan.placements.len() == 1 && plan.placements[0].members.len() == GANG_NODES as usize,
             "the gang is placed"
         );
     }
@@ -227,20 +227,20 @@ fn large_gang(cluster: &mut Cluster, nodes: usize) -> anyhow::Result<()> {
 }
 
 /// The refusal of a run that no node can ever hold.
-fn never(cluster: &Cluster, nodes: usize) -> anyhow::Result<()> {
+fn unschedulable_run(cluster: &Cluster, nodes: usize) -> anyhow::Result<()> {
     let tenant = TenantName::new("default")?;
     let mut times = Vec::new();
     for _ in 0..REPETITIONS {
         let spec = WorkloadSpec {
             gpus: Some(GPUS_PER_NODE + 1),
-            ..cluster.bare.clone()
+            ..cluster.base_spec.clone()
         };
-        let around = cluster
+        let context = cluster
             .state
-            .surroundings(&tenant)
-            .map_err(|refusal| anyhow::anyhow!("no surroundings: {}", refusal.message))?;
-        let started = ProcessorTime::now();
-        let verdict = runs::resolve(around, spec);
+            .admission_context(&tenant)
+            .map_err(|rejection| anyhow::anyhow!("no surroundings: {}", rejection.message))?;
+        let started = ThreadCpuTime::now();
+        let verdict = runs::resolve(context, spec);
         times.push(started.elapsed());
         anyhow::ensure!(verdict.is_err(), "nine GPUs never fit a node of eight");
     }

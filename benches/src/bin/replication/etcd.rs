@@ -14,8 +14,8 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 /// A try that takes longer goes to another member.
-const TRY_WITHIN: Duration = Duration::from_millis(250);
-const UP_WITHIN: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Of the size of a submit in our own log.
 const VALUE_BYTES: usize = 512;
 
@@ -101,14 +101,14 @@ impl Etcd {
             shared: Arc::new(shared),
         };
         for member in 0..3 {
-            etcd.follows(member).await?;
+            etcd.wait_until_joined(member).await?;
         }
         Ok(Some(etcd))
     }
 
     async fn status(&self, member: usize) -> Result<Response> {
         let channel = self.shared.members[member].channel.clone();
-        ask(
+        unary_call(
             channel,
             "/etcdserverpb.Maintenance/Status",
             StatusRequest {},
@@ -120,21 +120,21 @@ impl Etcd {
     async fn leader(&self) -> usize {
         loop {
             for member in 0..3 {
-                let leads = |status: Response| {
+                let is_leader = |status: Response| {
                     status
                         .header
                         .is_some_and(|header| header.member_id == status.leader)
                 };
-                if self.status(member).await.is_ok_and(leads) {
+                if self.status(member).await.is_ok_and(is_leader) {
                     return member;
                 }
             }
         }
     }
 
-    async fn follows(&self, member: usize) -> Result<()> {
+    async fn wait_until_joined(&self, member: usize) -> Result<()> {
         let started = Instant::now();
-        while started.elapsed() < UP_WITHIN {
+        while started.elapsed() < STARTUP_TIMEOUT {
             if self
                 .status(member)
                 .await
@@ -148,22 +148,22 @@ impl Etcd {
     }
 }
 
-async fn ask<T: prost::Message + Default + 'static>(
+async fn unary_call<T: prost::Message + Default + 'static>(
     channel: Channel,
     path: &'static str,
     request: T,
 ) -> Result<Response> {
-    let asked = async {
+    let call = async {
         let mut client = Grpc::new(channel);
         client.ready().await?;
         let codec: ProstCodec<T, Response> = ProstCodec::default();
         let request = tonic::Request::new(request);
-        let answer = client
+        let response = client
             .unary(request, PathAndQuery::from_static(path), codec)
             .await?;
-        anyhow::Ok(answer.into_inner())
+        anyhow::Ok(response.into_inner())
     };
-    tokio::time::timeout(TRY_WITHIN, asked).await?
+    tokio::time::timeout(REQUEST_TIMEOUT, call).await?
 }
 
 impl Shared {
@@ -240,7 +240,10 @@ impl Store for Etcd {
                 key: key.to_string().into_bytes(),
                 value: vec![b'x'; VALUE_BYTES],
             };
-            if ask(channel, "/etcdserverpb.KV/Put", put).await.is_ok() {
+            if unary_call(channel, "/etcdserverpb.KV/Put", put)
+                .await
+                .is_ok()
+            {
                 return Ok(());
             }
             let next = (current + 1) % 3;
@@ -268,8 +271,8 @@ impl Store for Etcd {
         Ok(leader)
     }
 
-    async fn bring_back(&self, member: usize) -> Result<()> {
+    async fn restart_member(&self, member: usize) -> Result<()> {
         self.shared.launch(member)?;
-        self.follows(member).await
+        self.wait_until_joined(member).await
     }
 }

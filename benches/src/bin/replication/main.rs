@@ -21,15 +21,15 @@ use std::time::{Duration, Instant};
 use store::Store;
 
 const CLIENTS: [usize; 3] = [1, 16, 64];
-const MEASURED_FOR: Duration = Duration::from_secs(5);
+const MEASURE_DURATION: Duration = Duration::from_secs(5);
 /// Clients that go on writing while leaders are killed.
-const LOAD: usize = 8;
+const BACKGROUND_CLIENTS: usize = 8;
 /// Leaders of etcd that are killed at most: a member takes seconds to come back, and longer each time.
-const MOST_KILLS_OF_PEER: usize = 20;
+const MAX_ETCD_KILLS: usize = 20;
 /// Of ours so many are killed in each cluster: whoever comes back reads all that was written, which grows.
-const KILLS_OF_EACH: usize = 25;
+const KILLS_PER_CLUSTER: usize = 25;
 /// Between the return of a member and the next kill.
-const SETTLED_AFTER: Duration = Duration::from_millis(500);
+const SETTLE_DELAY: Duration = Duration::from_millis(500);
 
 impl Store for Coordinators {
     async fn write(&self, client: usize, key: u64) -> Result<()> {
@@ -41,7 +41,7 @@ impl Store for Coordinators {
             let leader = cluster.leader();
             let others = (1..=3).filter(|id| *id != leader);
             let members = std::iter::once(leader).chain(others);
-            members.filter_map(|id| cluster.process(id)).collect()
+            members.filter_map(|id| cluster.pid(id)).collect()
         })
         .await
     }
@@ -55,10 +55,10 @@ impl Store for Coordinators {
         .await
     }
 
-    async fn bring_back(&self, member: usize) -> Result<()> {
+    async fn restart_member(&self, member: usize) -> Result<()> {
         self.with(move |cluster| {
             cluster.restart(member as u64);
-            cluster.wait_until_heard(member as u64);
+            cluster.wait_until_caught_up(member as u64);
         })
         .await
     }
@@ -104,8 +104,8 @@ async fn main() -> Result<()> {
         );
     }
     drop(ours);
-    let ours = Outages::of_ours(kills).await?;
-    let peer_kills = kills.min(MOST_KILLS_OF_PEER);
+    let ours = Outages::measure_coordinators(kills).await?;
+    let peer_kills = kills.min(MAX_ETCD_KILLS);
     let theirs = match &peer {
         Some(peer) => Some(outages("etcd", peer, peer_kills).await?.0),
         None => None,
@@ -139,14 +139,14 @@ async fn main() -> Result<()> {
             "etcd_500_ms_election_p99_ms": quick.as_ref().map(|times| percentile_ms(times, 0.99)),
             "acknowledged_under_fire": ours.acknowledged,
             "acknowledged_and_lost": ours.lost,
-            "doubled": ours.doubled,
+            "doubled": ours.duplicated,
         }),
     );
     Ok(())
 }
 
 /// What so many clients saw, and what a write cost.
-struct Measured {
+struct WriteStats {
     /// Writes acknowledged a second.
     rate: f64,
     p50_ms: f64,
@@ -157,25 +157,25 @@ struct Measured {
     follower_us: f64,
 }
 
-async fn measure(store: &impl Store, clients: usize) -> Result<Measured> {
+async fn measure(store: &impl Store, clients: usize) -> Result<WriteStats> {
     let processes = store.processes().await?;
     let used = || -> Result<Vec<f64>> { processes.iter().copied().map(cpu_seconds).collect() };
     let before = used()?;
-    let (started, asked) = (Instant::now(), store.clone());
+    let (started, target) = (Instant::now(), store.clone());
     let write = move |client| {
-        let store = asked.clone();
+        let store = target.clone();
         async move { store.write(client, next_key()).await }
     };
-    let times = time_calls(clients, move || started.elapsed() < MEASURED_FOR, write).await?;
-    let (took, writes) = (started.elapsed(), times.len() as f64);
+    let times = time_calls(clients, move || started.elapsed() < MEASURE_DURATION, write).await?;
+    let (elapsed, writes) = (started.elapsed(), times.len() as f64);
     let after = used()?;
     let cost_us = |members: std::ops::Range<usize>| {
         let count = members.len() as f64;
         let used: f64 = members.map(|member| after[member] - before[member]).sum();
         used * 1e6 / writes / count
     };
-    Ok(Measured {
-        rate: writes / took.as_secs_f64(),
+    Ok(WriteStats {
+        rate: writes / elapsed.as_secs_f64(),
         p50_ms: percentile_ms(&times, 0.5),
         p99_ms: percentile_ms(&times, 0.99),
         leader_us: cost_us(0..1),
@@ -190,21 +190,21 @@ struct Outages {
     times: Vec<Duration>,
     acknowledged: u64,
     lost: u64,
-    doubled: u64,
+    duplicated: u64,
 }
 
 impl Outages {
-    async fn of_ours(kills: usize) -> Result<Self> {
+    async fn measure_coordinators(kills: usize) -> Result<Self> {
         let mut all = Self::default();
         while all.times.len() < kills {
             let ours = Coordinators::start().await?;
-            let some = KILLS_OF_EACH.min(kills - all.times.len());
-            let (times, acknowledged) = outages("platform", &ours, some).await?;
+            let batch = KILLS_PER_CLUSTER.min(kills - all.times.len());
+            let (times, acknowledged) = outages("platform", &ours, batch).await?;
             let (runs, writes) = (ours.count_runs().await?, ours.writes());
             all.times.extend(times);
             all.acknowledged += acknowledged;
             all.lost += writes.saturating_sub(runs);
-            all.doubled += runs.saturating_sub(writes);
+            all.duplicated += runs.saturating_sub(writes);
         }
         all.times.sort();
         Ok(all)
@@ -214,13 +214,13 @@ impl Outages {
 /// How long nothing was acknowledged after each kill, sorted, and how many writes were acknowledged by
 /// the clients that went on all the while.
 async fn outages(name: &str, store: &impl Store, kills: usize) -> Result<(Vec<Duration>, u64)> {
-    let goes_on = Arc::new(AtomicBool::new(true));
+    let running = Arc::new(AtomicBool::new(true));
     let mut callers = tokio::task::JoinSet::new();
-    for client in 0..LOAD {
-        let (store, goes_on) = (store.clone(), Arc::clone(&goes_on));
+    for client in 0..BACKGROUND_CLIENTS {
+        let (store, running) = (store.clone(), Arc::clone(&running));
         callers.spawn(async move {
             let mut acknowledged = 0;
-            while goes_on.load(Ordering::Relaxed) {
+            while running.load(Ordering::Relaxed) {
                 store.write(client, next_key()).await?;
                 acknowledged += 1;
             }
@@ -229,21 +229,21 @@ async fn outages(name: &str, store: &impl Store, kills: usize) -> Result<(Vec<Du
     }
     let mut times = Vec::new();
     for kill in 1..=kills {
-        tokio::time::sleep(SETTLED_AFTER).await;
+        tokio::time::sleep(SETTLE_DELAY).await;
         let member = store.kill_leader().await?;
         let killed = Instant::now();
         // Asked after the kill, so that no answer of the old leader is counted.
-        store.write(LOAD, next_key()).await?;
+        store.write(BACKGROUND_CLIENTS, next_key()).await?;
         let outage = killed.elapsed();
         times.push(outage);
-        store.bring_back(member).await?;
+        store.restart_member(member).await?;
         eprintln!(
             "{name}: {kill} of {kills} leaders killed; nothing acknowledged for {} ms, back after {} ms",
             outage.as_millis(),
             killed.elapsed().as_millis()
         );
     }
-    goes_on.store(false, Ordering::Relaxed);
+    running.store(false, Ordering::Relaxed);
     let mut acknowledged = 0;
     while let Some(done) = callers.join_next().await {
         acknowledged += done??;

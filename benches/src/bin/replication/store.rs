@@ -11,5 +11,5 @@ pub(crate) trait Store: Clone + Send + Sync + 'static {
     /// Kills the leader; answers who it was.
     fn kill_leader(&self) -> impl Future<Output = Result<usize>> + Send;
     /// Brings a member back, and waits until it follows.
-    fn bring_back(&self, member: usize) -> impl Future<Output = Result<()>> + Send;
+    fn restart_member(&self, member: usize) -> impl Future<Output = Result<()>> + Send;
 }

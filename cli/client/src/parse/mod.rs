@@ -37,13 +37,13 @@ const DURATION_UNITS: &[(&str, u64)] = &[
 ];
 
 const SIZE_ALLOWED: &str = "a number and a unit: 512M, 20G, 1.5G, 80GiB, 1T";
-const MOMENTS_ALLOWED: &str =
+const TIMES_ALLOWED: &str =
     "2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone), 2026-11-01T08:30+01:00";
 const DURATION_ALLOWED: &str = "numbers and units: 30s, 90m, 2h, 1h30m, 7d";
 
 /// A size in bytes.
 pub fn size_bytes(text: &str) -> Result<u64, Failure> {
-    let refuse = |hint: String| {
+    let invalid = |hint: String| {
         Failure::usage(format!("`{text}` is not a size"))
             .allowed(SIZE_ALLOWED)
             .hint(hint)
@@ -57,17 +57,17 @@ pub fn size_bytes(text: &str) -> Result<u64, Failure> {
         trimmed[split..].to_ascii_lowercase(),
     );
     if unit.is_empty() && !number.is_empty() {
-        return Err(refuse(format!("add a unit: {number}G, or {number}M")));
+        return Err(invalid(format!("add a unit: {number}G, or {number}M")));
     }
     let Some((_, factor)) = SIZE_UNITS.iter().find(|(name, _)| *name == unit) else {
-        return Err(refuse("units are K, M, G and T".to_owned()));
+        return Err(invalid("units are K, M, G and T".to_owned()));
     };
-    let milli = decimal_milli(number).ok_or_else(|| refuse("write it like 20G".to_owned()))?;
+    let milli = decimal_milli(number).ok_or_else(|| invalid("write it like 20G".to_owned()))?;
     let bytes = u128::from(milli) * u128::from(*factor) / 1000;
     match u64::try_from(bytes) {
-        Ok(0) => Err(refuse("it must be more than zero".to_owned())),
+        Ok(0) => Err(invalid("it must be more than zero".to_owned())),
         Ok(bytes) if bytes <= 1 << 60 => Ok(bytes),
-        _ => Err(refuse("the largest is 1000000T".to_owned())),
+        _ => Err(invalid("the largest is 1000000T".to_owned())),
     }
 }
 
@@ -82,7 +82,7 @@ pub fn size_mib(text: &str) -> Result<u64, Failure> {
 }
 
 /// A size in MiB, or `0` for nothing.
-pub fn size_or_nothing_mib(text: &str) -> Result<u64, Failure> {
+pub fn size_or_zero_mib(text: &str) -> Result<u64, Failure> {
     match text.trim() {
         "0" => Ok(0),
         text => size_mib(text),
@@ -123,14 +123,14 @@ pub fn on_disconnect(text: &str) -> Result<DisconnectSpec, Failure> {
 
 /// How long to wait until something happens, or that it never does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wait {
+pub enum OptionalDuration {
     /// It never happens.
     Off,
     /// So long, in milliseconds.
     Ms(u64),
 }
 
-impl Wait {
+impl OptionalDuration {
     /// In milliseconds; `None`: never.
     pub fn ms(self) -> Option<u64> {
         match self {
@@ -141,10 +141,10 @@ impl Wait {
 }
 
 /// `30m`, or `off`.
-pub fn wait(text: &str) -> Result<Wait, Failure> {
+pub fn optional_duration(text: &str) -> Result<OptionalDuration, Failure> {
     match text.trim() {
-        "off" => Ok(Wait::Off),
-        text => duration_ms(text).map(Wait::Ms),
+        "off" => Ok(OptionalDuration::Off),
+        text => duration_ms(text).map(OptionalDuration::Ms),
     }
 }
 
@@ -155,37 +155,37 @@ pub fn duration(text: &str) -> Result<Duration, Failure> {
 
 /// A duration in milliseconds.
 pub fn duration_ms(text: &str) -> Result<u64, Failure> {
-    let refuse = |hint: &str| {
+    let invalid = |hint: &str| {
         Failure::usage(format!("`{text}` is not a duration"))
             .allowed(DURATION_ALLOWED)
             .hint(hint)
     };
     let mut rest = text.trim();
     if rest.is_empty() {
-        return Err(refuse("write it like 2h"));
+        return Err(invalid("write it like 2h"));
     }
     let mut total: u128 = 0;
     while !rest.is_empty() {
         let unit_at = rest
             .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .ok_or_else(|| refuse("add a unit: s, m, h or d"))?;
-        let number = decimal_milli(&rest[..unit_at]).ok_or_else(|| refuse("write it like 2h"))?;
+            .ok_or_else(|| invalid("add a unit: s, m, h or d"))?;
+        let number = decimal_milli(&rest[..unit_at]).ok_or_else(|| invalid("write it like 2h"))?;
         rest = &rest[unit_at..];
         let next_at = rest
             .find(|c: char| !c.is_ascii_alphabetic())
             .unwrap_or(rest.len());
         let unit = rest[..next_at].to_ascii_lowercase();
         let Some((_, factor)) = DURATION_UNITS.iter().find(|(name, _)| *name == unit) else {
-            return Err(refuse("units are ms, s, m, h, d and w"));
+            return Err(invalid("units are ms, s, m, h, d and w"));
         };
         total += u128::from(number) * u128::from(*factor) / 1000;
         rest = &rest[next_at..];
     }
     match u64::try_from(total) {
-        Ok(0) => Err(refuse("it must be more than zero")),
+        Ok(0) => Err(invalid("it must be more than zero")),
         // Ten years: beyond it a figure is a slip of the pen, and microseconds still fit everywhere.
         Ok(ms) if ms <= 315_360_000_000 => Ok(ms),
-        _ => Err(refuse("the longest is 3650d")),
+        _ => Err(invalid("the longest is 3650d")),
     }
 }
 
@@ -203,16 +203,16 @@ pub fn gpus(text: &str) -> Result<u32, Failure> {
 
 /// A part of one GPU, 0.01 to 0.99, in thousandths.
 pub fn gpu_fraction_milli(text: &str) -> Result<u32, Failure> {
-    let refuse = |hint: &str| {
+    let invalid = |hint: &str| {
         Failure::usage(format!("`{text}` is not a part of a GPU"))
             .allowed("0.01 to 0.99")
             .hint(hint.to_owned())
     };
     match decimal_milli(text.trim()) {
         Some(milli @ 10..=990) => Ok(milli as u32),
-        Some(1000..) => Err(refuse("ask for whole GPUs with --gpus")),
-        Some(_) => Err(refuse("the smallest part is 0.01; --gpus 0 asks for none")),
-        None => Err(refuse("write it like 0.5")),
+        Some(1000..) => Err(invalid("ask for whole GPUs with --gpus")),
+        Some(_) => Err(invalid("the smallest part is 0.01; --gpus 0 asks for none")),
+        None => Err(invalid("write it like 0.5")),
     }
 }
 
@@ -235,11 +235,11 @@ pub fn cpus_milli(text: &str) -> Result<u64, Failure> {
 
 /// Money in millionths of the currency: `2.5`.
 pub fn money_micro(text: &str) -> Result<u64, Failure> {
-    let refuse = || {
+    let invalid = || {
         Failure::usage(format!("`{text}` is not an amount of money"))
             .allowed("0, 2, 2.50, up to 6 decimals")
     };
-    decimal(text.trim(), 6).ok_or_else(refuse)
+    decimal(text.trim(), 6).ok_or_else(invalid)
 }
 
 /// `KEY=VALUE`, with a key that is not empty.
@@ -296,24 +296,24 @@ pub fn environment_name(key: &str) -> Result<(), Failure> {
 }
 
 /// A moment, in microseconds since the epoch: `7d` means so long before `now_us`, anything else is read by [`date_us`].
-pub fn moment_us(text: &str, now_us: u64, zone: &Zone) -> Result<u64, Failure> {
+pub fn timestamp_us(text: &str, now_us: u64, zone: &Zone) -> Result<u64, Failure> {
     if let Ok(ms) = duration_ms(text) {
         return Ok(now_us.saturating_sub(ms.saturating_mul(1000)));
     }
-    on_the_calendar_us(text, zone).ok_or_else(|| {
+    absolute_time_us(text, zone).ok_or_else(|| {
         Failure::usage(format!("`{text}` is neither a duration nor a date"))
-            .allowed(format!("7d, 12h, {MOMENTS_ALLOWED}"))
+            .allowed(format!("7d, 12h, {TIMES_ALLOWED}"))
     })
 }
 
 /// A month, a date or a time, in microseconds since the epoch. Without an offset it is in the platform's time zone and
 /// not the user's, because budgets, prices and reports have one calendar.
 pub fn date_us(text: &str, zone: &Zone) -> Result<u64, Failure> {
-    on_the_calendar_us(text, zone)
-        .ok_or_else(|| Failure::usage(format!("`{text}` is not a date")).allowed(MOMENTS_ALLOWED))
+    absolute_time_us(text, zone)
+        .ok_or_else(|| Failure::usage(format!("`{text}` is not a date")).allowed(TIMES_ALLOWED))
 }
 
-fn on_the_calendar_us(text: &str, zone: &Zone) -> Option<u64> {
+fn absolute_time_us(text: &str, zone: &Zone) -> Option<u64> {
     let text = text.trim();
     if let Ok(timestamp) = text.parse::<jiff::Timestamp>() {
         return u64::try_from(timestamp.as_microsecond()).ok();
@@ -323,7 +323,7 @@ fn on_the_calendar_us(text: &str, zone: &Zone) -> Option<u64> {
         return local_us(plain.trim_end());
     }
     let plain = text.strip_suffix(zone.label()).unwrap_or(text);
-    Some(zone.moment_us(local_us(plain.trim_end())?))
+    Some(zone.utc_us(local_us(plain.trim_end())?))
 }
 
 /// A date or time without a zone, in microseconds since 1970-01-01 00:00 on the same clock.
@@ -346,17 +346,17 @@ fn local_us(text: &str) -> Option<u64> {
 }
 
 /// Checks the text of a moment at parse time; the clock and the time zone are read later.
-pub fn moment_text(text: &str) -> Result<String, Failure> {
-    moment_us(text, u64::MAX, &any_zone(text)).map(|_| text.to_owned())
+pub fn timestamp_text(text: &str) -> Result<String, Failure> {
+    timestamp_us(text, u64::MAX, &placeholder_zone(text)).map(|_| text.to_owned())
 }
 
 /// The same for a date.
 pub fn date_text(text: &str) -> Result<String, Failure> {
-    date_us(text, &any_zone(text)).map(|_| text.to_owned())
+    date_us(text, &placeholder_zone(text)).map(|_| text.to_owned())
 }
 
 /// A zone with the name that a text ends in, as `Europe/Berlin`: whether that is the platform's is checked later.
-fn any_zone(text: &str) -> Zone {
+fn placeholder_zone(text: &str) -> Zone {
     let last = text.trim().rsplit_once(' ').map(|(_, last)| last);
     Zone {
         name: last
@@ -407,9 +407,9 @@ pub struct Pools {
 
 /// One pool, or several between commas: `a100,t4`. Which there are is the server's to say.
 pub fn pools(text: &str) -> Result<Pools, Failure> {
-    let mut named = text.split(',').map(|pool| pool.trim().to_owned());
-    let first = named.next().unwrap_or_default();
-    let fallbacks: Vec<String> = named.collect();
+    let mut names = text.split(',').map(|pool| pool.trim().to_owned());
+    let first = names.next().unwrap_or_default();
+    let fallbacks: Vec<String> = names.collect();
     if first.is_empty() || fallbacks.iter().any(String::is_empty) {
         return Err(
             Failure::usage(format!("`{text}` names a pool without a name"))
@@ -502,12 +502,12 @@ fn decimal(text: &str, places: usize) -> Option<u64> {
 }
 
 /// The one of `known` that is nearest to `wrong`, when one is near enough to be meant.
-pub fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(input: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let near = known
         .into_iter()
-        .map(|word| (edit_distance(wrong, word), word))
+        .map(|word| (edit_distance(input, word), word))
         .min()?;
-    (near.0 <= near.1.len().max(wrong.len()) / 2).then_some(near.1)
+    (near.0 <= near.1.len().max(input.len()) / 2).then_some(near.1)
 }
 
 fn edit_distance(a: &str, b: &str) -> usize {
@@ -542,25 +542,25 @@ pub fn registry(text: &str) -> Result<String, Failure> {
 mod tests {
     use super::*;
 
-    fn refusals(parse: impl Fn(&str) -> Result<u64, Failure>, wrong: &[&str]) -> String {
-        wrong
+    fn error_messages(parse: impl Fn(&str) -> Result<u64, Failure>, input: &[&str]) -> String {
+        input
             .iter()
             .map(|text| format!("{}\n", parse(text).expect_err(text)))
             .collect()
     }
 
     #[test]
-    fn sizes_are_read_as_people_write_them() {
-        let read: Vec<u64> = ["20G", "512M", "80GiB", "1T", "1.5G", "20 gb", "2048K"]
+    fn parses_sizes_with_units() {
+        let parsed: Vec<u64> = ["20G", "512M", "80GiB", "1T", "1.5G", "20 gb", "2048K"]
             .iter()
             .map(|t| size_mib(t).unwrap())
             .collect();
-        assert_eq!(read, [20480, 512, 81920, 1 << 20, 1536, 20480, 2]);
+        assert_eq!(parsed, [20480, 512, 81920, 1 << 20, 1536, 20480, 2]);
     }
 
     #[test]
     fn a_malformed_size_is_refused_with_what_to_write() {
-        insta::assert_snapshot!(refusals(
+        insta::assert_snapshot!(error_messages(
             size_mib,
             &[
                 "20",
@@ -577,13 +577,13 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read_as_people_write_them() {
-        let read: Vec<u64> = ["2h", "90m", "30s", "1h30m", "7d", "250ms", "1.5h"]
+    fn parses_durations_with_units() {
+        let parsed: Vec<u64> = ["2h", "90m", "30s", "1h30m", "7d", "250ms", "1.5h"]
             .iter()
             .map(|t| duration_ms(t).unwrap())
             .collect();
         assert_eq!(
-            read,
+            parsed,
             [
                 7_200_000,
                 5_400_000,
@@ -598,7 +598,7 @@ mod tests {
 
     #[test]
     fn a_malformed_duration_is_refused_with_what_to_write() {
-        insta::assert_snapshot!(refusals(
+        insta::assert_snapshot!(error_messages(
             duration_ms,
             &["2", "", "2x", "h", "-2h", "0s", "99999d", "2h 3"]
         ));
@@ -606,19 +606,19 @@ mod tests {
 
     #[test]
     fn a_part_of_a_gpu_lies_between_a_hundredth_and_ninety_nine() {
-        let read: Vec<u32> = ["0.01", "0.5", ".25", "0.333", "0.99"]
+        let parsed: Vec<u32> = ["0.01", "0.5", ".25", "0.333", "0.99"]
             .iter()
             .map(|t| gpu_fraction_milli(t).unwrap())
             .collect();
-        assert_eq!(read, [10, 500, 250, 333, 990]);
-        insta::assert_snapshot!(refusals(
+        assert_eq!(parsed, [10, 500, 250, 333, 990]);
+        insta::assert_snapshot!(error_messages(
             |t| gpu_fraction_milli(t).map(u64::from),
             &["0", "1", "1.5", "0.001", "half", "-0.5", "NaN"]
         ));
     }
 
     #[test]
-    fn money_is_exact_to_the_millionth() {
+    fn parses_money_with_six_decimal_places() {
         assert_eq!(money_micro("2.5").unwrap(), 2_500_000);
         assert_eq!(money_micro("0.000001").unwrap(), 1);
         assert!(money_micro("0.0000001").is_err());
@@ -647,10 +647,10 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_a_duration_ago_or_a_time_in_utc() {
+    fn parses_relative_and_absolute_times() {
         const DAY_S: u64 = 86_400;
         let utc = &Zone::default();
-        assert_eq!(moment_us("1d", 86_400_000_000 + 5, utc).unwrap(), 5);
+        assert_eq!(timestamp_us("1d", 86_400_000_000 + 5, utc).unwrap(), 5);
         for (text, seconds) in [
             ("1970-01-02", DAY_S),
             ("1970-01-02T00:07", DAY_S + 420),
@@ -663,13 +663,13 @@ mod tests {
             ("1970-01-01T19:07:00-05:00", DAY_S + 420),
         ] {
             assert_eq!(
-                moment_us(text, 0, utc).unwrap(),
+                timestamp_us(text, 0, utc).unwrap(),
                 seconds * 1_000_000,
                 "{text}"
             );
             assert_eq!(date_us(text, utc).unwrap(), seconds * 1_000_000, "{text}");
         }
-        for wrong in [
+        for input in [
             "yesterday",
             "2027-13-01",
             "2027-01-01T25:00",
@@ -679,27 +679,27 @@ mod tests {
             "1969-12-31",
             "",
         ] {
-            assert!(moment_us(wrong, 0, utc).is_err(), "{wrong}");
-            assert!(date_us(wrong, utc).is_err(), "{wrong}");
+            assert!(timestamp_us(input, 0, utc).is_err(), "{input}");
+            assert!(date_us(input, utc).is_err(), "{input}");
         }
         assert!(date_us("7d", utc).is_err());
     }
 
     #[test]
-    fn pools_are_read_in_their_order_and_none_without_a_name() {
-        let read = pools("a100, t4,cpu").unwrap();
+    fn pool_list_keeps_order_and_rejects_empty_names() {
+        let parsed = pools("a100, t4,cpu").unwrap();
         assert_eq!(
-            (read.first.as_str(), read.fallbacks),
+            (parsed.first.as_str(), parsed.fallbacks),
             ("a100", vec!["t4".to_owned(), "cpu".to_owned()])
         );
         assert_eq!(pools("a100").unwrap().fallbacks, Vec::<String>::new());
-        for wrong in ["", ",t4", "a100,", "a100,,t4"] {
-            assert!(pools(wrong).is_err(), "{wrong}");
+        for input in ["", ",t4", "a100,", "a100,,t4"] {
+            assert!(pools(input).is_err(), "{input}");
         }
     }
 
     #[test]
-    fn a_run_is_named_in_full_or_by_its_number() {
+    fn run_id_accepts_full_id_or_number() {
         assert_eq!(run_id("17").unwrap(), "run-17");
         assert_eq!(run_id("run-17.0a1b2c3d").unwrap(), "run-17.0a1b2c3d");
         assert!(run_id("../etc").is_err());
@@ -707,7 +707,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_word_finds_the_one_that_was_meant() {
+    fn nearest_suggests_only_close_matches() {
         assert_eq!(nearest("gpu", ["gpus", "memory", "name"]), Some("gpus"));
         assert_eq!(
             nearest("timelimit", ["time_limit", "tags"]),
@@ -717,22 +717,22 @@ mod tests {
     }
 
     #[test]
-    fn a_registry_is_named_by_its_host() {
-        for (text, read) in [
+    fn registry_requires_valid_host() {
+        for (text, parsed) in [
             ("registry.example/team/", "registry.example/team"),
             ("localhost:5000", "localhost:5000"),
         ] {
-            assert_eq!(registry(text).as_deref(), Ok(read));
+            assert_eq!(registry(text).as_deref(), Ok(parsed));
         }
-        for wrong in [
+        for input in [
             "",
             "team",
             "https://registry.example",
             "registry.example/Team",
         ] {
             assert!(
-                registry(wrong).unwrap_err().body.allowed.is_some(),
-                "{wrong}"
+                registry(input).unwrap_err().body.allowed.is_some(),
+                "{input}"
             );
         }
     }

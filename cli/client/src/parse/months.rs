@@ -40,11 +40,11 @@ pub fn choice(text: &str) -> Result<MonthChoice, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parse::moment_us;
+    use crate::parse::timestamp_us;
 
     #[test]
-    fn months_and_dates_are_those_of_the_platforms_time_zone() {
-        let utc = |text| moment_us(text, 0, &Zone::default()).unwrap();
+    fn resolves_months_and_dates_in_platform_time_zone() {
+        let utc = |text| timestamp_us(text, 0, &Zone::default()).unwrap();
         let (spring, autumn) = (utc("2026-03-29T01:00"), utc("2026-10-25T01:00"));
         let berlin = Zone {
             name: "Europe/Berlin".to_owned(),
@@ -67,7 +67,11 @@ mod tests {
             ("2026-10-25T02:30", "2026-10-25T00:30"),
             ("2026-03-29T02:30", "2026-03-29T01:00"),
         ] {
-            assert_eq!(moment_us(text, 0, &berlin).unwrap(), utc(in_utc), "{text}");
+            assert_eq!(
+                timestamp_us(text, 0, &berlin).unwrap(),
+                utc(in_utc),
+                "{text}"
+            );
         }
     }
 }

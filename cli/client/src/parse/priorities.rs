@@ -42,7 +42,7 @@ pub fn priority(text: &str) -> Result<Priority, Failure> {
 
 /// `NAME=NUMBER`, then who may use the class and what it may, in any order.
 pub fn class(text: &str) -> Result<(String, PriorityClassView), Failure> {
-    let refuse = |message: String| {
+    let invalid = |message: String| {
         Failure::usage(message)
             .allowed(CLASS_ALLOWED)
             .hint("as in urgent=100:role=tenant-admin, burst=80:tenants=nlp,vision or patient=20:preempts=no")
@@ -51,7 +51,7 @@ pub fn class(text: &str) -> Result<(String, PriorityClassView), Failure> {
     let mut parts = rest.split(':');
     let number = parts.next().unwrap_or_default();
     let Ok(priority) = number.parse() else {
-        return Err(refuse(format!(
+        return Err(invalid(format!(
             "`{number}` is not the number of a priority"
         )));
     };
@@ -73,7 +73,11 @@ pub fn class(text: &str) -> Result<(String, PriorityClassView), Failure> {
             }
             Some(("preempts", "yes")) => view.preempts = true,
             Some(("preempts", "no")) => view.preempts = false,
-            _ => return Err(refuse(format!("`{part}` says nothing of a priority class"))),
+            _ => {
+                return Err(invalid(format!(
+                    "`{part}` says nothing of a priority class"
+                )));
+            }
         }
     }
     Ok((name, view))
@@ -84,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_priority_is_a_class_or_a_number_within_bounds() {
+    fn priority_accepts_class_name_or_number_in_range() {
         assert_eq!(priority("high").unwrap().split(), (0, Some("high".into())));
         assert_eq!(priority("-50").unwrap().split(), (-50, None));
         insta::assert_snapshot!(priority("101").unwrap_err(), @r"
@@ -95,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_says_who_may_use_it_and_what_it_may() {
+    fn parses_priority_class_options() {
         let (name, view) = class("burst=80:tenants=nlp,vision:role=member:preempts=no").unwrap();
         assert_eq!(name, "burst");
         assert_eq!(
@@ -108,11 +112,11 @@ mod tests {
             }
         );
         assert!(class("high=50").unwrap().1.preempts);
-        let refused: Vec<String> = ["high=much", "high=50:tenant-admin"]
+        let errors: Vec<String> = ["high=much", "high=50:tenant-admin"]
             .iter()
             .map(|text| class(text).unwrap_err().to_string())
             .collect();
-        insta::assert_snapshot!(refused.join("\n"), @r"
+        insta::assert_snapshot!(errors.join("\n"), @r"
         `much` is not the number of a priority
           allowed: NAME=NUMBER, then any of :role=ROLE, :tenants=A,B and :preempts=no
           hint: as in urgent=100:role=tenant-admin, burst=80:tenants=nlp,vision or patient=20:preempts=no

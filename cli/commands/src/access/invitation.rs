@@ -7,8 +7,8 @@ use cli_output::{Printer, amounts};
 use platform_proto::http::{ClusterView, InvitationRequest, TokenCreated};
 use serde_json::json;
 
-const SECRET: &str = "invitation=";
-const AUTHORITY: &str = "authority=";
+const SECRET_PARAM: &str = "invitation=";
+const CA_PARAM: &str = "authority=";
 
 /// `platform invite`.
 #[derive(Debug, Args)]
@@ -32,40 +32,48 @@ pub struct Invite {
 /// What an invitation's link tells: where the platform is, how its answers are known, and the secret. Browsers keep to
 /// themselves what stands behind the `#`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Link {
+pub struct InvitationLink {
     /// Where the platform answers.
     pub url: String,
     /// SHA-256 of the cluster's authority; absent for a platform on loopback.
-    pub authority: Option<String>,
+    pub ca_fingerprint: Option<String>,
     /// What the platform gives a token for.
     pub secret: String,
 }
 
-impl Link {
+impl InvitationLink {
     /// Reads what [`Link::text`] has written.
     pub fn parse(text: &str) -> Result<Self, Failure> {
-        let wrong = || {
+        let invalid = || {
             Failure::usage(format!("`{text}` is no invitation"))
                 .allowed("the whole link that `platform invite` has printed, in quotes")
         };
-        let (url, said) = text.trim().split_once('#').ok_or_else(wrong)?;
-        let told = |what: &str| said.split('&').find_map(|part| part.strip_prefix(what));
+        let (url, fragment) = text.trim().split_once('#').ok_or_else(invalid)?;
+        let param = |prefix: &str| {
+            fragment
+                .split('&')
+                .find_map(|part| part.strip_prefix(prefix))
+        };
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
-            authority: told(AUTHORITY).map(str::to_owned),
-            secret: told(SECRET).ok_or_else(wrong)?.to_owned(),
+            ca_fingerprint: param(CA_PARAM).map(str::to_owned),
+            secret: param(SECRET_PARAM).ok_or_else(invalid)?.to_owned(),
         })
     }
 
-    fn text(&self) -> String {
+    fn to_url(&self) -> String {
         let Self {
             url,
-            authority,
+            ca_fingerprint,
             secret,
         } = self;
-        let authority = authority.as_ref();
-        let authority = authority.map(|authority| format!("&{AUTHORITY}{authority}"));
-        format!("{url}/#{SECRET}{secret}{}", authority.unwrap_or_default())
+        let ca_fingerprint = ca_fingerprint.as_ref();
+        let ca_fingerprint =
+            ca_fingerprint.map(|ca_fingerprint| format!("&{CA_PARAM}{ca_fingerprint}"));
+        format!(
+            "{url}/#{SECRET_PARAM}{secret}{}",
+            ca_fingerprint.unwrap_or_default()
+        )
     }
 }
 
@@ -77,13 +85,13 @@ pub async fn create(client: &Client, printer: &Printer, args: Invite) -> Outcome
         ttl_ms: args.ttl_ms,
     };
     let created: TokenCreated = client.post("/v1/invitations", &request).await?;
-    let link = Link {
+    let link = InvitationLink {
         url: client.url().to_owned(),
-        authority: cluster.authority,
+        ca_fingerprint: cluster.authority,
         secret: created.secret,
     };
     let token = created.token;
-    let text = link.text();
+    let text = link.to_url();
     printer.result(&json!({"link": text, "token": token}), |_| {
         format!("platform login '{text}'")
     })?;
@@ -100,15 +108,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_is_read_as_it_was_written() {
-        for authority in [None, Some("5f0c".to_owned())] {
-            let link = Link {
+    fn invitation_link_round_trips() {
+        for ca_fingerprint in [None, Some("5f0c".to_owned())] {
+            let link = InvitationLink {
                 url: "https://one.example:7477,https://two.example:7477".to_owned(),
-                authority,
+                ca_fingerprint,
                 secret: "a-b_c".to_owned(),
             };
-            assert_eq!(Link::parse(&link.text()), Ok(link));
+            assert_eq!(InvitationLink::parse(&link.to_url()), Ok(link));
         }
-        assert!(Link::parse("https://one.example:7477").is_err());
+        assert!(InvitationLink::parse("https://one.example:7477").is_err());
     }
 }

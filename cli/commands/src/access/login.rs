@@ -1,15 +1,15 @@
 //! Who asks: `whoami`, `login`, `logout`.
 
-use super::invitation::Link;
+use super::invitation::InvitationLink;
 use super::open::opener;
 use super::sso_login;
 use clap::Args;
 use cli_client::config::{self, ClientFile, Endpoint};
-use cli_client::{Client, Global, escape, fetch_authority};
+use cli_client::{Client, Global, escape, fetch_ca_certificate};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, terminal};
 use platform_proto::http::{
-    InvitationAnswer, SIGN_ON_CLI_PREFIX, SignOnOffer, TokenCreated, TokenView, Whoami,
+    InvitationAnswer, SSO_CLI_TOKEN_PREFIX, SignOnOffer, TokenCreated, TokenView, Whoami,
 };
 use serde_json::json;
 use std::io::IsTerminal as _;
@@ -66,25 +66,25 @@ pub async fn whoami(client: &Client, printer: &Printer) -> Outcome {
 /// `platform login`.
 pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
     if let Some(link) = &args.link {
-        let endpoint = accept(&Link::parse(link)?, args.user).await?;
-        return remember(printer, endpoint).await;
+        let endpoint = accept_invitation(&InvitationLink::parse(link)?, args.user).await?;
+        return verify_and_save(printer, endpoint).await;
     }
-    let known = config::read_client_file(&config::home()?).ok().flatten();
-    let known_url = known.as_ref().map(|file| file.url.clone());
-    let url = global.url.clone().or(known_url).ok_or_else(|| {
+    let saved = config::read_client_file(&config::home()?).ok().flatten();
+    let saved_url = saved.as_ref().map(|file| file.url.clone());
+    let url = global.url.clone().or(saved_url).ok_or_else(|| {
         Failure::usage("no --url, and no platform was known here before")
             .hint("platform login --url URL")
     })?;
     let mut endpoint: Endpoint = config::endpoint(Some(&url), Some(NO_TOKEN), None)?;
-    endpoint.authority = match &args.authority {
-        Some(fingerprint) => Some(fetch_authority(&endpoint.url, fingerprint).await?),
-        None => known
+    endpoint.ca_pem = match &args.authority {
+        Some(fingerprint) => Some(fetch_ca_certificate(&endpoint.url, fingerprint).await?),
+        None => saved
             .filter(|file| file.url == endpoint.url)
             .and_then(|file| file.authority),
     };
     let token = get_token(global, printer, &args, &Client::new(endpoint.clone())?).await?;
     endpoint.token = config::endpoint(Some(&url), Some(token.trim()), None)?.token;
-    remember(printer, endpoint).await
+    verify_and_save(printer, endpoint).await
 }
 
 /// The token to log in with: from the provider, a flag, or standard input.
@@ -104,8 +104,8 @@ async fn get_token(
         }
     }
     match args.browser || !args.device && opener().is_some() {
-        true => sso_login::by_browser(client, printer).await,
-        false => sso_login::by_device(client, printer).await,
+        true => sso_login::browser_flow(client, printer).await,
+        false => sso_login::device_flow(client, printer).await,
     }
 }
 
@@ -119,26 +119,29 @@ async fn has_provider(client: &Client) -> Result<bool, Failure> {
 }
 
 /// A token of their own for a newcomer, and where to use it.
-async fn accept(link: &Link, user: Option<String>) -> Result<Endpoint, Failure> {
+async fn accept_invitation(
+    link: &InvitationLink,
+    user: Option<String>,
+) -> Result<Endpoint, Failure> {
     let user = user.or_else(|| std::env::var("USER").ok());
     let user = user.ok_or_else(|| {
         Failure::usage("this machine does not say who you are").hint("add --user NAME")
     })?;
-    let authority = match &link.authority {
-        Some(fingerprint) => Some(fetch_authority(&link.url, fingerprint).await?),
+    let ca_pem = match &link.ca_fingerprint {
+        Some(fingerprint) => Some(fetch_ca_certificate(&link.url, fingerprint).await?),
         None => None,
     };
     let endpoint = Endpoint {
         url: link.url.clone(),
         token: link.secret.clone(),
-        authority,
+        ca_pem,
     };
-    let answer = InvitationAnswer {
+    let request = InvitationAnswer {
         invitation: link.secret.clone(),
         user,
     };
     let client = Client::new(endpoint.clone())?;
-    let accepted = client.post("/v1/invitations/accept", &answer);
+    let accepted = client.post("/v1/invitations/accept", &request);
     let TokenCreated { secret, .. } = accepted.await?;
     Ok(Endpoint {
         token: secret,
@@ -147,7 +150,7 @@ async fn accept(link: &Link, user: Option<String>) -> Result<Endpoint, Failure> 
 }
 
 /// Tries the token, then keeps it.
-async fn remember(printer: &Printer, endpoint: Endpoint) -> Outcome {
+async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
     let client = Client::new(endpoint.clone())?;
     let whoami = match client.post("/v1/login", &json!({})).await {
         // A coordinator of an earlier version notes no logins.
@@ -155,14 +158,14 @@ async fn remember(printer: &Printer, endpoint: Endpoint) -> Outcome {
             exit: exit::NOT_FOUND,
             ..
         }) => client.get("/v1/whoami").await?,
-        answer => answer?,
+        response => response?,
     };
     let path = config::write_client_file(
         &config::home()?,
         &ClientFile {
             url: endpoint.url.clone(),
             token: endpoint.token,
-            authority: endpoint.authority,
+            authority: endpoint.ca_pem,
         },
     )?;
     printer.result(&whoami, |_| cli_views::whoami(&whoami, &endpoint.url))?;
@@ -173,13 +176,13 @@ async fn remember(printer: &Printer, endpoint: Endpoint) -> Outcome {
 
 /// `platform logout`.
 pub async fn logout(printer: &Printer) -> Outcome {
-    let known = config::read_client_file(&config::home()?).ok().flatten();
+    let saved = config::read_client_file(&config::home()?).ok().flatten();
     // The platform would go on renewing the token of a sign-on. Other tokens may be in use elsewhere.
-    if let Some(file) = known.filter(|file| file.token.starts_with(SIGN_ON_CLI_PREFIX))
-        && let Err(failure) = revoke_own(file).await
+    if let Some(file) = saved.filter(|file| file.token.starts_with(SSO_CLI_TOKEN_PREFIX))
+        && let Err(failure) = revoke_saved_token(file).await
         && failure.body.code != "unauthenticated"
     {
-        printer.say(&format!(
+        printer.stderr_line(&format!(
             "warning: the token was not revoked: {}",
             failure.body.message
         ));
@@ -198,7 +201,7 @@ pub async fn logout(printer: &Printer) -> Outcome {
     Ok(exit::DONE)
 }
 
-async fn revoke_own(file: ClientFile) -> Result<TokenView, Failure> {
+async fn revoke_saved_token(file: ClientFile) -> Result<TokenView, Failure> {
     let client = Client::new(config::endpoint(None, None, Some(file))?)?;
     let whoami: Whoami = client.get("/v1/whoami").await?;
     client

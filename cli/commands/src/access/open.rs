@@ -46,13 +46,13 @@ pub async fn run(client: &Client, printer: &Printer, args: Open) -> Outcome {
 /// Opens a link in this machine's browser, and says whether there is one.
 pub fn open_in_browser(url: &str) -> bool {
     opener().is_some_and(|program| {
-        let mut opening = Command::new(program);
-        opening
+        let mut command = Command::new(program);
+        command
             .arg(url)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        opening.spawn().is_ok()
+        command.spawn().is_ok()
     })
 }
 

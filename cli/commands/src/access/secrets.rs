@@ -54,8 +54,8 @@ A run gets its secrets as files in memory, in the folder that PLATFORM_SECRETS n
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Secrets) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Secrets) -> Outcome {
+    match command {
         Secrets::List { tenant } => list(client, printer, tenant).await,
         Secrets::Set {
             name,

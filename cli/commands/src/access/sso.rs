@@ -10,11 +10,11 @@ use platform_proto::http::{
 };
 use std::path::{Path, PathBuf};
 
-const DEFAULT_TOKEN_LIFE_MS: u64 = 3_600 * 1000;
+const DEFAULT_TOKEN_TTL_MS: u64 = 3_600 * 1000;
 
 /// `platform sso`.
 #[derive(Debug, Subcommand)]
-pub enum SignOn {
+pub enum Sso {
     /// Show the identity provider and the group mapping
     Show,
     /// Update the provider or mapping; omitted settings stay unchanged
@@ -26,7 +26,7 @@ Examples:
       --no-group interns --dry-run")]
     Set(Box<Set>),
     /// Turn single sign-on off and revoke the access of all its users
-    Off(Care),
+    Off(ConfirmArgs),
     /// List the users who have logged in with single sign-on
     Accounts,
     /// Link a provider account to an existing or differently named user
@@ -54,7 +54,7 @@ Examples:
 
 /// Flags of changes that can end people's access.
 #[derive(Debug, Args)]
-pub struct Care {
+pub struct ConfirmArgs {
     /// Say whom it would affect, change nothing
     #[arg(long)]
     dry_run: bool,
@@ -82,7 +82,7 @@ pub struct Set {
     #[arg(long, value_name = "URL")]
     public_url: Option<String>,
     /// Give the members of a group a tenant and a role (member, unless named); repeat for more groups
-    #[arg(long = "group", value_name = "GROUP=TENANT[:ROLE]", value_parser = mapping)]
+    #[arg(long = "group", value_name = "GROUP=TENANT[:ROLE]", value_parser = parse_mapping)]
     groups: Vec<GroupMapping>,
     /// Remove a group from the mapping
     #[arg(long = "no-group", value_name = "GROUP")]
@@ -103,11 +103,11 @@ pub struct Set {
     #[arg(long, value_name = "CLAIM")]
     groups_claim: Option<String>,
     #[command(flatten)]
-    care: Care,
+    care: ConfirmArgs,
 }
 
 /// Reads `GROUP=TENANT[:ROLE]`. The group may contain `=`, as names from LDAP do.
-fn mapping(text: &str) -> Result<GroupMapping, Failure> {
+fn parse_mapping(text: &str) -> Result<GroupMapping, Failure> {
     let (group, target) = text.rsplit_once('=').ok_or_else(|| {
         Failure::usage(format!("`{text}` names no tenant"))
             .allowed("GROUP=TENANT or GROUP=TENANT:ROLE")
@@ -136,7 +136,7 @@ impl Set {
             prompt: "consent".to_owned(),
             user_claim: "preferred_username".to_owned(),
             groups_claim: "groups".to_owned(),
-            token_life_ms: DEFAULT_TOKEN_LIFE_MS,
+            token_life_ms: DEFAULT_TOKEN_TTL_MS,
             groups: Vec::new(),
         });
         if self
@@ -161,14 +161,18 @@ impl Set {
         policy.scopes = self.scopes.clone().unwrap_or(policy.scopes);
         policy.token_life_ms = self.token_life_ms.unwrap_or(policy.token_life_ms);
         for group in &self.no_groups {
-            let place = policy.groups.iter().position(|one| one.group == *group);
-            policy.groups.remove(place.ok_or_else(|| {
+            let index = policy.groups.iter().position(|entry| entry.group == *group);
+            policy.groups.remove(index.ok_or_else(|| {
                 Failure::not_found(format!("group {group:?} is not mapped"))
                     .hint("see the mapping with: platform sso show")
             })?);
         }
         for new in &self.groups {
-            match policy.groups.iter_mut().find(|one| one.group == new.group) {
+            match policy
+                .groups
+                .iter_mut()
+                .find(|entry| entry.group == new.group)
+            {
                 Some(old) => *old = new.clone(),
                 None => policy.groups.push(new.clone()),
             }
@@ -195,29 +199,29 @@ impl Set {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: SignOn) -> Outcome {
-    let mut is_dry = false;
-    match verb {
-        SignOn::Show => {
+pub async fn run(client: &Client, printer: &Printer, command: Sso) -> Outcome {
+    let mut is_dry_run = false;
+    match command {
+        Sso::Show => {
             let policy: PolicyView = client.get("/v1/policy").await?;
             printer.result(&policy.sign_on, |paint| {
-                cli_views::sign_on(policy.sign_on.as_ref(), paint)
+                cli_views::sso_settings(policy.sign_on.as_ref(), paint)
             })?;
         }
-        SignOn::Set(args) => return change(client, printer, Some(&args), &args.care).await,
-        SignOn::Off(care) => return change(client, printer, None, &care).await,
-        SignOn::Accounts => {
+        Sso::Set(args) => return change(client, printer, Some(&args), &args.care).await,
+        Sso::Off(confirm) => return change(client, printer, None, &confirm).await,
+        Sso::Accounts => {
             let list: AccountList = client.get("/v1/accounts").await?;
             printer.result(&list, |paint| {
                 cli_views::accounts(&list.accounts, amounts::now_us(), paint)
             })?;
         }
-        SignOn::Link {
+        Sso::Link {
             user,
             subject,
             dry_run,
         } => {
-            is_dry = dry_run;
+            is_dry_run = dry_run;
             let link = AccountLink {
                 user,
                 subject,
@@ -228,8 +232,8 @@ pub async fn run(client: &Client, printer: &Printer, verb: SignOn) -> Outcome {
                 format!("subject {:?} signs on as {}", link.subject, link.user)
             })?;
         }
-        SignOn::Revoke { user, dry_run } => {
-            is_dry = dry_run;
+        Sso::Revoke { user, dry_run } => {
+            is_dry_run = dry_run;
             let request = AccountRevocation { user, dry_run };
             let account: AccountView = client.post("/v1/accounts/revoke", &request).await?;
             printer.result(&account, |paint| {
@@ -237,38 +241,43 @@ pub async fn run(client: &Client, printer: &Printer, verb: SignOn) -> Outcome {
             })?;
         }
     }
-    if is_dry {
+    if is_dry_run {
         printer.note("nothing was changed");
     }
     Ok(exit::DONE)
 }
 
 /// Changes the settings, or turns sign-on off. It tries the change first, and asks if people would lose access.
-async fn change(client: &Client, printer: &Printer, set: Option<&Set>, care: &Care) -> Outcome {
-    let read: PolicyView = client.get("/v1/policy").await?;
+async fn change(
+    client: &Client,
+    printer: &Printer,
+    set: Option<&Set>,
+    confirm: &ConfirmArgs,
+) -> Outcome {
+    let current: PolicyView = client.get("/v1/policy").await?;
     let mut request = SignOnChange {
-        version: read.version,
+        version: current.version,
         sign_on: None,
         client_secret: None,
         dry_run: true,
     };
     if let Some(set) = set {
-        request.sign_on = Some(set.apply(read.sign_on, client.url())?);
+        request.sign_on = Some(set.apply(current.sign_on, client.url())?);
         request.client_secret = set.client_secret(printer)?;
     }
     let path = "/v1/policy/sign-on";
     let mut changed: SignOnChanged = client.put(path, &request).await?;
-    if !care.dry_run {
+    if !confirm.dry_run {
         let losing = changed.affected.iter().filter(|account| !account.active);
         let losing: Vec<&str> = losing.map(|account| account.user.as_str()).collect();
-        if !losing.is_empty() && !care.yes {
+        if !losing.is_empty() && !confirm.yes {
             printer.confirm(&format!("end the access of {}?", losing.join(", ")))?;
         }
         request.dry_run = false;
         changed = client.put(path, &request).await?;
     }
     printer.result(&changed, |paint| {
-        let mut text = cli_views::sign_on(changed.sign_on.as_ref(), paint);
+        let mut text = cli_views::sso_settings(changed.sign_on.as_ref(), paint);
         if !changed.affected.is_empty() {
             text.push_str("\naffected:\n");
             text.push_str(&cli_views::accounts(
@@ -279,7 +288,7 @@ async fn change(client: &Client, printer: &Printer, set: Option<&Set>, care: &Ca
         }
         text
     })?;
-    if care.dry_run {
+    if confirm.dry_run {
         printer.note("nothing was changed");
     }
     Ok(exit::DONE)
@@ -290,13 +299,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_may_contain_the_separators() {
+    fn group_name_may_contain_separators() {
         let read = |text| {
             let GroupMapping {
                 group,
                 tenant,
                 role,
-            } = mapping(text).unwrap();
+            } = parse_mapping(text).unwrap();
             [group, tenant, role]
         };
         assert_eq!(read("ml=nlp"), ["ml", "nlp", "member"]);
@@ -304,6 +313,6 @@ mod tests {
             read("CN=ML,OU=a:b=nlp:viewer"),
             ["CN=ML,OU=a:b", "nlp", "viewer"]
         );
-        assert!(mapping("ml").is_err());
+        assert!(parse_mapping("ml").is_err());
     }
 }

@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 
 /// Request line and headers of a browser, with the cookies of other programs on 127.0.0.1.
-const LONGEST_REQUEST_BYTES: u64 = 128 * 1024;
+const MAX_REQUEST_BYTES: u64 = 128 * 1024;
 /// RFC 8628, section 3.5.
 const SLOW_DOWN_BY: Duration = Duration::from_secs(5);
 
@@ -27,31 +27,31 @@ async fn begin(client: &Client, port: Option<u16>) -> Result<LoginBegun, Failure
 
 async fn complete(
     client: &Client,
-    begun: &LoginBegun,
+    login: &LoginBegun,
     query: Option<String>,
 ) -> Result<LoginProgress, Failure> {
-    let ticket = begun.ticket.clone();
+    let ticket = login.ticket.clone();
     let request = LoginCompletion { ticket, query };
     client.post("/v1/sign-on/tokens", &request).await
 }
 
-fn too_late() -> Failure {
+fn timeout_error() -> Failure {
     Failure::unauthenticated("the login was not completed in time").hint("platform login")
 }
 
 /// Logs in by a code that the person confirms in any browser. Returns the token.
-pub async fn by_device(client: &Client, printer: &Printer) -> Result<String, Failure> {
-    let begun = begin(client, None).await?;
-    printer.say(&format!(
+pub async fn device_flow(client: &Client, printer: &Printer) -> Result<String, Failure> {
+    let login = begin(client, None).await?;
+    printer.stderr_line(&format!(
         "open this page on any device, and confirm the code {}:\n  {}",
-        plain(begun.user_code.as_deref().unwrap_or_default()),
-        plain(&begun.url)
+        plain(login.user_code.as_deref().unwrap_or_default()),
+        plain(&login.url)
     ));
     let polling = async {
-        let mut interval = Duration::from_millis(begun.interval_ms.unwrap_or(5_000));
+        let mut interval = Duration::from_millis(login.interval_ms.unwrap_or(5_000));
         loop {
             tokio::time::sleep(interval).await;
-            let progress = complete(client, &begun, None).await?;
+            let progress = complete(client, &login, None).await?;
             if let Some(created) = progress.created {
                 return Ok(created.secret);
             }
@@ -60,12 +60,12 @@ pub async fn by_device(client: &Client, printer: &Printer) -> Result<String, Fai
             }
         }
     };
-    let token = tokio::time::timeout(Duration::from_millis(begun.ttl_ms), polling).await;
-    token.map_err(|_| too_late())?
+    let token = tokio::time::timeout(Duration::from_millis(login.ttl_ms), polling).await;
+    token.map_err(|_| timeout_error())?
 }
 
 /// Logs in by a browser on this machine, which comes back to a port on loopback. Returns the token.
-pub async fn by_browser(client: &Client, printer: &Printer) -> Result<String, Failure> {
+pub async fn browser_flow(client: &Client, printer: &Printer) -> Result<String, Failure> {
     let cannot_listen = |error: std::io::Error| {
         Failure::error(format!("cannot wait for the browser: {error}"))
             .hint("platform login --device")
@@ -73,23 +73,25 @@ pub async fn by_browser(client: &Client, printer: &Printer) -> Result<String, Fa
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
     let listener = listener.map_err(cannot_listen)?;
     let port = listener.local_addr().map_err(cannot_listen)?.port();
-    let begun = begin(client, Some(port)).await?;
-    let is_page = ["https://", "http://"]
+    let login = begin(client, Some(port)).await?;
+    let is_http = ["https://", "http://"]
         .iter()
-        .any(|scheme| begun.url.starts_with(scheme));
-    let what = match is_page && open_in_browser(&begun.url) {
+        .any(|scheme| login.url.starts_with(scheme));
+    let instruction = match is_http && open_in_browser(&login.url) {
         true => "log in in the browser; if none has opened, open this page on this machine",
         false => "open this page in a browser on this machine",
     };
-    printer.say(&format!("{what}:\n  {}", plain(&begun.url)));
-    let waiting = wait_for_browser(&listener, &begun.state);
-    let came = tokio::time::timeout(Duration::from_millis(begun.ttl_ms), waiting).await;
-    let (browser, query) = came.map_err(|_| too_late())?.map_err(cannot_listen)?;
-    let progress = complete(client, &begun, Some(query)).await;
-    let token = progress.and_then(|progress| progress.created.ok_or_else(too_late));
+    printer.stderr_line(&format!("{instruction}:\n  {}", plain(&login.url)));
+    let waiting = wait_for_browser(&listener, &login.state);
+    let callback = tokio::time::timeout(Duration::from_millis(login.ttl_ms), waiting).await;
+    let (browser, query) = callback
+        .map_err(|_| timeout_error())?
+        .map_err(cannot_listen)?;
+    let progress = complete(client, &login, Some(query)).await;
+    let token = progress.and_then(|progress| progress.created.ok_or_else(timeout_error));
     match &token {
         Ok(_) => {
-            answer(
+            respond(
                 browser,
                 "200 OK",
                 "You are logged in. You can close this page.",
@@ -97,7 +99,7 @@ pub async fn by_browser(client: &Client, printer: &Printer) -> Result<String, Fa
             .await
         }
         Err(_) => {
-            answer(
+            respond(
                 browser,
                 "403 Forbidden",
                 "The login has failed. The terminal says why.",
@@ -126,7 +128,7 @@ async fn wait_for_browser(
 }
 
 async fn read_request(mut stream: TcpStream, state: &str) -> Option<(TcpStream, String)> {
-    let mut lines = BufReader::new((&mut stream).take(LONGEST_REQUEST_BYTES)).lines();
+    let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).lines();
     let first = lines.next_line().await.ok()??;
     // Closing a connection with unread headers would reset it, and the browser would lose the answer.
     while !lines.next_line().await.ok()??.is_empty() {}
@@ -141,7 +143,7 @@ async fn read_request(mut stream: TcpStream, state: &str) -> Option<(TcpStream, 
     if let Some(query) = query.filter(has_state) {
         return Some((stream, query.to_owned()));
     }
-    answer(
+    respond(
         stream,
         "400 Bad Request",
         "This is not the login that the terminal waits for.",
@@ -150,7 +152,7 @@ async fn read_request(mut stream: TcpStream, state: &str) -> Option<(TcpStream, 
     None
 }
 
-async fn answer(mut stream: TcpStream, status: &str, text: &str) {
+async fn respond(mut stream: TcpStream, status: &str, text: &str) {
     let response = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
         text.len()

@@ -65,8 +65,8 @@ pub struct Create {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Tokens) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Tokens) -> Outcome {
+    match command {
         Tokens::List => list(client, printer).await,
         Tokens::Create(args) => create(client, printer, args).await,
         Tokens::Renew { id, ttl_ms } => renew(client, printer, &id, ttl_ms).await,

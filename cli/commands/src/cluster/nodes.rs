@@ -18,9 +18,9 @@ pub enum Nodes {
         node: String,
     },
     /// Stop scheduling on a node; current runs continue
-    Cordon(Change),
+    Cordon(NodeChangeArgs),
     /// Resume scheduling on a node
-    Uncordon(Change),
+    Uncordon(NodeChangeArgs),
     /// Cordon a node and stop its remaining runs at a deadline
     #[command(after_help = "\
 Examples:
@@ -31,7 +31,7 @@ Examples:
     Drain {
         /// The change.
         #[command(flatten)]
-        change: Change,
+        change: NodeChangeArgs,
         /// How long runs may still finish
         #[arg(long = "deadline", value_name = "TIME", value_parser = parse::duration_ms, default_value = "1h")]
         deadline_ms: u64,
@@ -49,7 +49,7 @@ Examples:
     Quarantine {
         /// The change.
         #[command(flatten)]
-        change: Change,
+        change: NodeChangeArgs,
         /// GPU, by its index on the node or its id
         #[arg(value_name = "GPU")]
         gpu: String,
@@ -61,7 +61,7 @@ Examples:
     Release {
         /// The change.
         #[command(flatten)]
-        change: Change,
+        change: NodeChangeArgs,
         /// GPU, by its index on the node or its id
         #[arg(value_name = "GPU")]
         gpu: String,
@@ -75,7 +75,7 @@ Example:
     GiveUp {
         /// The change.
         #[command(flatten)]
-        change: Change,
+        change: NodeChangeArgs,
         /// Do not ask
         #[arg(long, short)]
         yes: bool,
@@ -84,7 +84,7 @@ Example:
 
 /// What each change of a node takes.
 #[derive(Debug, Args)]
-pub struct Change {
+pub struct NodeChangeArgs {
     /// Node
     #[arg(value_name = "NODE")]
     pub node: String,
@@ -96,7 +96,7 @@ pub struct Change {
     pub dry_run: bool,
 }
 
-impl Change {
+impl NodeChangeArgs {
     fn request(&self) -> NodeRequest {
         NodeRequest {
             reason: self.reason.clone(),
@@ -106,7 +106,7 @@ impl Change {
         }
     }
 
-    fn of_device(&self, gpu: String) -> NodeRequest {
+    fn device_request(&self, gpu: String) -> NodeRequest {
         NodeRequest {
             device: Some(gpu),
             ..self.request()
@@ -115,15 +115,13 @@ impl Change {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Nodes) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Nodes) -> Outcome {
+    match command {
         Nodes::List => list(client, printer).await,
         Nodes::Show { node } => show(client, printer, &node).await,
-        Nodes::Cordon(asked) => {
-            change(client, printer, &asked.node, "cordon", asked.request()).await
-        }
-        Nodes::Uncordon(asked) => {
-            change(client, printer, &asked.node, "uncordon", asked.request()).await
+        Nodes::Cordon(args) => change(client, printer, &args.node, "cordon", args.request()).await,
+        Nodes::Uncordon(args) => {
+            change(client, printer, &args.node, "uncordon", args.request()).await
         }
         Nodes::Drain {
             change,
@@ -135,16 +133,16 @@ pub async fn run(client: &Client, printer: &Printer, verb: Nodes) -> Outcome {
                 ..change.request()
             };
             let drain = ("drain", "its deadline stops");
-            change_with_care(client, printer, &change.node, drain, request, yes).await
+            confirm_and_change(client, printer, &change.node, drain, request, yes).await
         }
         Nodes::Quarantine { change, gpu, yes } => {
-            let request = change.of_device(gpu);
+            let request = change.device_request(gpu);
             let quarantine = ("quarantine", "who holds the GPU goes on elsewhere");
-            change_with_care(client, printer, &change.node, quarantine, request, yes).await
+            confirm_and_change(client, printer, &change.node, quarantine, request, yes).await
         }
-        Nodes::Release { change: asked, gpu } => {
-            let request = asked.of_device(gpu);
-            change(client, printer, &asked.node, "release", request).await
+        Nodes::Release { change: args, gpu } => {
+            let request = args.device_request(gpu);
+            change(client, printer, &args.node, "release", request).await
         }
         Nodes::GiveUp { change, yes } => {
             let give_up = (
@@ -152,7 +150,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: Nodes) -> Outcome {
                 "nothing may run there any more, for elsewhere starts",
             );
             let request = change.request();
-            change_with_care(client, printer, &change.node, give_up, request, yes).await
+            confirm_and_change(client, printer, &change.node, give_up, request, yes).await
         }
     }
 }
@@ -185,11 +183,11 @@ async fn change(
 }
 
 /// Asks for confirmation first when the change would stop runs or start them elsewhere.
-async fn change_with_care(
+async fn confirm_and_change(
     client: &Client,
     printer: &Printer,
     node: &str,
-    (verb, what_it_does): (&str, &str),
+    (verb, consequence): (&str, &str),
     request: NodeRequest,
     yes: bool,
 ) -> Outcome {
@@ -206,7 +204,7 @@ async fn change_with_care(
             .await?;
         if !preview.affected_runs.is_empty() {
             let runs = preview.affected_runs.join(" ");
-            printer.confirm(&format!("{verb} {node}? {what_it_does}: {runs}"))?;
+            printer.confirm(&format!("{verb} {node}? {consequence}: {runs}"))?;
         }
     }
     change(client, printer, node, verb, request).await

@@ -63,8 +63,8 @@ pub struct Settings {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Pools) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Pools) -> Outcome {
+    match command {
         Pools::List => list(client, printer).await,
         Pools::Show { pool } => show(client, printer, &pool).await,
         Pools::Create { pool, settings } => put(client, printer, &pool, settings, false).await,

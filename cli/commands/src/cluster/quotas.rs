@@ -69,8 +69,8 @@ Examples:
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Quotas) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Quotas) -> Outcome {
+    match command {
         Quotas::List { pool } => show(client, printer, None, pool.as_deref()).await,
         Quotas::Show { tenant, pool } => {
             show(client, printer, tenant.as_deref(), pool.as_deref()).await

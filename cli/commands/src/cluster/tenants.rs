@@ -87,8 +87,8 @@ Example:
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Tenants) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Tenants) -> Outcome {
+    match command {
         Tenants::List => list(client, printer).await,
         Tenants::Show { tenant } => show(client, printer, &tenant).await,
         Tenants::Create {
@@ -122,9 +122,9 @@ pub async fn run(client: &Client, printer: &Printer, verb: Tenants) -> Outcome {
             tenant,
             exception,
             reason,
-        } => except(client, printer, &tenant, &exception, Some(reason)).await,
+        } => set_exception(client, printer, &tenant, &exception, Some(reason)).await,
         Tenants::Disallow { tenant, exception } => {
-            except(client, printer, &tenant, &exception, None).await
+            set_exception(client, printer, &tenant, &exception, None).await
         }
     }
 }
@@ -175,7 +175,7 @@ async fn set(client: &Client, printer: &Printer, tenant: &str, change: TenantCha
 }
 
 /// Grants an exception for a reason, or without a reason takes it back.
-async fn except(
+async fn set_exception(
     client: &Client,
     printer: &Printer,
     tenant: &str,

@@ -7,7 +7,7 @@ use cli_output::{Printer, amounts};
 use platform_proto::http::{BudgetList, BudgetRequest, BudgetTag, BudgetView};
 
 /// A new budget warns from this percentage of its amount on: late enough to be news, early enough to act on.
-const WARN_AT_PERCENT: u32 = 80;
+const DEFAULT_WARN_AT_PERCENT: u32 = 80;
 
 /// `platform budgets`.
 #[derive(Debug, Subcommand)]
@@ -74,8 +74,8 @@ pub struct Set {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Budgets) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Budgets) -> Outcome {
+    match command {
         Budgets::List => list(client, printer).await,
         Budgets::Show { name } => show(client, printer, &name).await,
         Budgets::Set(args) => set(client, printer, *args).await,
@@ -85,7 +85,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: Budgets) -> Outcome {
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
     let list: BudgetList = client.get("/v1/budgets").await?;
-    let zone = time_zone::of_platform(client).await?;
+    let zone = time_zone::platform_zone(client).await?;
     printer.finish(&list, |paint| {
         cli_views::budgets(&list.budgets, &zone, paint)
     })
@@ -93,27 +93,27 @@ async fn list(client: &Client, printer: &Printer) -> Outcome {
 
 async fn show(client: &Client, printer: &Printer, name: &str) -> Outcome {
     let list: BudgetList = client.get("/v1/budgets").await?;
-    let budget = find(&list, name).ok_or_else(|| absent(&list, name))?;
-    let zone = time_zone::of_platform(client).await?;
+    let budget = find(&list, name).ok_or_else(|| not_found(&list, name))?;
+    let zone = time_zone::platform_zone(client).await?;
     printer.finish(budget, |_| cli_views::budget(budget, &zone))
 }
 
 async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     let Set { name, dry_run, .. } = args.clone();
-    let nothing = Set {
+    let no_changes = Set {
         name: name.clone(),
         dry_run,
         ..Set::default()
     };
-    if args == nothing {
+    if args == no_changes {
         return Err(
             Failure::usage("nothing to change was named").hint("platform budgets set --help")
         );
     }
     let list: BudgetList = client.get("/v1/budgets").await?;
-    let request = changed(find(&list, &name), args)?;
+    let request = build_request(find(&list, &name), args)?;
     let path = format!("/v1/budgets/{}", escape(&name));
-    let zone = time_zone::of_platform(client).await?;
+    let zone = time_zone::platform_zone(client).await?;
     let budget: BudgetView = client.put(&path, &request).await?;
     printer.result(&budget, |_| cli_views::budget(&budget, &zone))?;
     if dry_run {
@@ -143,7 +143,7 @@ fn find<'a>(list: &'a BudgetList, name: &str) -> Option<&'a BudgetView> {
     list.budgets.iter().find(|budget| budget.name == name)
 }
 
-fn absent(list: &BudgetList, name: &str) -> Failure {
+fn not_found(list: &BudgetList, name: &str) -> Failure {
     let names: Vec<&str> = list
         .budgets
         .iter()
@@ -157,10 +157,10 @@ fn absent(list: &BudgetList, name: &str) -> Failure {
 }
 
 /// The whole budget as it is to be: what the command line leaves out stays as it is.
-fn changed(known: Option<&BudgetView>, args: Set) -> Result<BudgetRequest, Failure> {
+fn build_request(existing: Option<&BudgetView>, args: Set) -> Result<BudgetRequest, Failure> {
     let name = args.name;
-    let (tenant, tag) = match (args.tenant, args.tag, known) {
-        (None, None, Some(known)) => (known.tenant.clone(), known.tag.clone()),
+    let (tenant, tag) = match (args.tenant, args.tag, existing) {
+        (None, None, Some(existing)) => (existing.tenant.clone(), existing.tag.clone()),
         (None, None, None) => {
             return Err(Failure::usage(format!(
                 "budget `{name}` is new, and whose it is was not said"
@@ -171,25 +171,25 @@ fn changed(known: Option<&BudgetView>, args: Set) -> Result<BudgetRequest, Failu
     };
     let amount_micro = args
         .amount_micro
-        .or(known.map(|known| known.amount_micro))
+        .or(existing.map(|existing| existing.amount_micro))
         .ok_or_else(|| {
             Failure::usage(format!("budget `{name}` is new, and no amount was given"))
                 .hint("add --amount 5000")
         })?;
-    let known_stop = known.is_some_and(|known| known.stop);
+    let existing_stop = existing.is_some_and(|existing| existing.stop);
     Ok(BudgetRequest {
         tenant,
         tag,
         amount_micro,
         period: args
             .period
-            .or(known.map(|known| known.period.clone()))
+            .or(existing.map(|existing| existing.period.clone()))
             .unwrap_or_else(|| "month".to_owned()),
         warn_at_percent: args
             .warn_at_percent
-            .or(known.map(|known| known.warn_at_percent))
-            .unwrap_or(WARN_AT_PERCENT),
-        stop: args.stop || (known_stop && !args.no_stop),
+            .or(existing.map(|existing| existing.warn_at_percent))
+            .unwrap_or(DEFAULT_WARN_AT_PERCENT),
+        stop: args.stop || (existing_stop && !args.no_stop),
         dry_run: args.dry_run,
     })
 }
@@ -200,13 +200,13 @@ mod tests {
     use crate::fixtures;
 
     #[test]
-    fn what_is_not_named_stays_as_it_was() {
-        let known = fixtures::budget();
+    fn budget_update_preserves_omitted_settings() {
+        let existing = fixtures::budget();
         let changes = Set {
             amount_micro: Some(1),
             ..Set::default()
         };
-        let request = changed(Some(&known), changes).unwrap();
+        let request = build_request(Some(&existing), changes).unwrap();
         assert_eq!(
             (
                 request.tenant,
@@ -215,24 +215,24 @@ mod tests {
                 request.warn_at_percent,
                 request.stop
             ),
-            (known.tenant, 1, known.period, 80, true)
+            (existing.tenant, 1, existing.period, 80, true)
         );
     }
 
     #[test]
-    fn a_new_budget_says_whose_it_is_and_how_much() {
-        let refused = |changes| changed(None, changes).unwrap_err().to_string();
-        let of_nlp = Set {
+    fn new_budget_requires_scope_and_amount() {
+        let error = |changes| build_request(None, changes).unwrap_err().to_string();
+        let with_tenant = Set {
             tenant: Some("nlp".to_owned()),
             ..Set::default()
         };
-        assert!(refused(Set::default()).contains("--tag KEY=VALUE"));
-        assert!(refused(of_nlp.clone()).contains("--amount"));
+        assert!(error(Set::default()).contains("--tag KEY=VALUE"));
+        assert!(error(with_tenant.clone()).contains("--amount"));
         let full = Set {
             amount_micro: Some(5),
-            ..of_nlp
+            ..with_tenant
         };
-        let request = changed(None, full).unwrap();
+        let request = build_request(None, full).unwrap();
         assert_eq!((request.period.as_str(), request.stop), ("month", false));
     }
 }

@@ -8,7 +8,7 @@ use cli_client::{Client, time_zone, with_query};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::sheet;
 use cli_output::{Printer, amounts};
-use platform_proto::http::{CostReport, FromBooks, WasteReport};
+use platform_proto::http::{CostReport, ReportWithGaps, WasteReport};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -31,10 +31,10 @@ pub struct Cost {
     #[arg(long, value_name = "KEY", default_value = "team")]
     pub by: String,
     /// From when: 7d, 12h, 2026-11, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
-    #[arg(long, value_name = "WHEN", default_value = "30d", value_parser = parse::moment_text)]
+    #[arg(long, value_name = "WHEN", default_value = "30d", value_parser = parse::timestamp_text)]
     pub since: String,
     /// Until when [default: now]
-    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub until: Option<String>,
     /// One month: 2026-11, last, this
     #[arg(long, value_name = "MONTH", value_parser = months::choice, conflicts_with_all = ["since", "until"])]
@@ -49,10 +49,10 @@ pub struct Cost {
 
 /// Prints what was spent between two moments, or runs a subcommand.
 pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
-    if let Some(verb) = args.finance {
-        return finance::run(client, printer, verb).await;
+    if let Some(command) = args.finance {
+        return finance::run(client, printer, command).await;
     }
-    let zone = time_zone::of_platform(client).await?;
+    let zone = time_zone::platform_zone(client).await?;
     let (since_us, until_us) = match args.month {
         Some(month) => zone.month(month.date(&zone, amounts::now_us())),
         None => window(client, &args.since, args.until.as_deref()).await?,
@@ -72,7 +72,7 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
         }
     }
     if args.waste {
-        let report: FromBooks<WasteReport> = client
+        let report: ReportWithGaps<WasteReport> = client
             .get(&query("/v1/cost/waste", &by, since_us, until_us))
             .await?;
         let text = |paint| cli_views::waste(&report.report, paint);
@@ -88,7 +88,7 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
         return Ok(exit::DONE);
     }
     let path = path(&by, since_us, until_us);
-    let report: FromBooks<CostReport> = client.get(&path).await?;
+    let report: ReportWithGaps<CostReport> = client.get(&path).await?;
     let text = |paint| cli_views::cost(&report.report, &zone, paint);
     print_costs(
         printer,

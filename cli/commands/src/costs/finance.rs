@@ -1,12 +1,12 @@
 //! `platform cost export`, `chargeback` and `prices`.
 
-use super::report::{CostFormat, print_costs, to_file_only};
+use super::report::{CostFormat, print_costs, require_redirected_stdout};
 use clap::{Args, Subcommand, ValueEnum};
 use cli_client::parse::months::{self, MonthChoice};
 use cli_client::{Client, time_zone, with_query};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, amounts, sheet};
-use platform_proto::http::{ChargebackReport, FromBooks, PriceHistory};
+use platform_proto::http::{ChargebackReport, PriceHistory, ReportWithGaps};
 use std::path::PathBuf;
 
 /// What finance asks for.
@@ -76,10 +76,10 @@ pub struct Chargeback {
 }
 
 /// Runs one of them.
-pub async fn run(client: &Client, printer: &Printer, verb: Finance) -> Outcome {
-    let zone = time_zone::of_platform(client).await?;
+pub async fn run(client: &Client, printer: &Printer, command: Finance) -> Outcome {
+    let zone = time_zone::platform_zone(client).await?;
     let now_us = amounts::now_us();
-    match verb {
+    match command {
         Finance::Export(args) => {
             let month = args.month.date(&zone, now_us);
             export(client, printer, &args, month.month_text()).await?;
@@ -95,15 +95,15 @@ pub async fn run(client: &Client, printer: &Printer, verb: Finance) -> Outcome {
                     args.current_rules.then(|| "true".to_owned()),
                 ),
             ];
-            let books: FromBooks<ChargebackReport> = client
+            let response: ReportWithGaps<ChargebackReport> = client
                 .get(&with_query("/v1/cost/chargeback", &query))
                 .await?;
-            let text = |paint| cli_views::chargeback(&books.report, &zone, paint);
+            let text = |paint| cli_views::chargeback(&response.report, &zone, paint);
             let csv = |report: &_| sheet::csv(&cli_views::chargeback_sheet(report));
             print_costs(
                 printer,
                 args.format,
-                &books,
+                &response,
                 text,
                 csv,
                 cli_views::chargeback_sheet,
@@ -125,9 +125,9 @@ async fn export(
     args: &Export,
     month: String,
 ) -> Result<(), Failure> {
-    let ending = args.output.as_ref().and_then(|path| path.extension());
+    let extension = args.output.as_ref().and_then(|path| path.extension());
     let is_parquet = args.format == FileFormat::FocusParquet
-        || ending.is_some_and(|ending| ending.eq_ignore_ascii_case("parquet"));
+        || extension.is_some_and(|extension| extension.eq_ignore_ascii_case("parquet"));
     if args.output.is_none() && printer.json {
         return Err(
             Failure::usage("--json and the file cannot both go to standard output")
@@ -135,7 +135,7 @@ async fn export(
         );
     }
     if args.output.is_none() && is_parquet {
-        to_file_only("Parquet", "--output costs.parquet")?;
+        require_redirected_stdout("Parquet", "--output costs.parquet")?;
     }
     let format = if is_parquet { "focus-parquet" } else { "focus" };
     let query = [

@@ -5,7 +5,7 @@ use cli_client::{Client, time_zone};
 use cli_output::failure::Failure;
 use cli_output::sheet::{self, Sheet};
 use cli_output::{Paint, Printer, amounts};
-use platform_proto::http::FromBooks;
+use platform_proto::http::ReportWithGaps;
 use serde::Serialize;
 use std::io::IsTerminal as _;
 
@@ -40,9 +40,9 @@ pub async fn window(
     until: Option<&str>,
 ) -> Result<(u64, u64), Failure> {
     let now_us = amounts::now_us();
-    let since_us = time_zone::moment_us(client, since, now_us).await?;
+    let since_us = time_zone::timestamp_us(client, since, now_us).await?;
     let until_us = match until {
-        Some(until) => time_zone::moment_us(client, until, now_us).await?,
+        Some(until) => time_zone::timestamp_us(client, until, now_us).await?,
         None => now_us,
     };
     if since_us >= until_us {
@@ -58,30 +58,30 @@ pub async fn window(
 pub(crate) fn print_costs<T: Serialize>(
     printer: &Printer,
     format: CostFormat,
-    books: &FromBooks<T>,
+    response: &ReportWithGaps<T>,
     text: impl FnOnce(Paint) -> String,
     csv: impl FnOnce(&T) -> String,
     table: fn(&T) -> Sheet,
 ) -> Result<(), Failure> {
     let format = match format {
         CostFormat::Spreadsheet if !printer.json => {
-            to_file_only("a spreadsheet", "> costs.csv")?;
-            printer.bytes(&sheet::spreadsheet(&table(&books.report)));
-            printer.missing(books.missing.as_ref());
+            require_redirected_stdout("a spreadsheet", "> costs.csv")?;
+            printer.bytes(&sheet::spreadsheet(&table(&response.report)));
+            printer.warn_missing(response.missing.as_ref());
             return Ok(());
         }
         CostFormat::Json | CostFormat::Spreadsheet => ReportFormat::Json,
         CostFormat::Table => ReportFormat::Table,
         CostFormat::Csv => ReportFormat::Csv,
     };
-    print(printer, format, books, text, csv)
+    print(printer, format, response, text, csv)
 }
 
 /// Refuses to print what a terminal cannot show.
-pub(crate) fn to_file_only(what: &str, how: &str) -> Result<(), Failure> {
+pub(crate) fn require_redirected_stdout(format_name: &str, example: &str) -> Result<(), Failure> {
     if std::io::stdout().is_terminal() {
-        let failure = Failure::usage(format!("{what} cannot be shown in a terminal"));
-        return Err(failure.hint(format!("write it to a file with: {how}")));
+        let failure = Failure::usage(format!("{format_name} cannot be shown in a terminal"));
+        return Err(failure.hint(format!("write it to a file with: {example}")));
     }
     Ok(())
 }
@@ -90,17 +90,17 @@ pub(crate) fn to_file_only(what: &str, how: &str) -> Result<(), Failure> {
 pub fn print<T: Serialize>(
     printer: &Printer,
     format: ReportFormat,
-    books: &FromBooks<T>,
+    response: &ReportWithGaps<T>,
     text: impl FnOnce(Paint) -> String,
     csv: impl FnOnce(&T) -> String,
 ) -> Result<(), Failure> {
     match format {
-        ReportFormat::Json => printer.document(books),
+        ReportFormat::Json => printer.document(response),
         ReportFormat::Csv if !printer.json => {
-            printer.text(&csv(&books.report));
-            printer.missing(books.missing.as_ref());
+            printer.text(&csv(&response.report));
+            printer.warn_missing(response.missing.as_ref());
             Ok(())
         }
-        ReportFormat::Csv | ReportFormat::Table => printer.report(books, text),
+        ReportFormat::Csv | ReportFormat::Table => printer.report(response, text),
     }
 }

@@ -48,7 +48,7 @@ pub enum Pipelines {
     Show {
         /// The pipeline run.
         #[command(flatten)]
-        which: Which,
+        which: PipelineSelector,
         /// List every step, also of a large `map`
         #[arg(long)]
         all: bool,
@@ -60,7 +60,7 @@ pub enum Pipelines {
     Logs {
         /// The pipeline run.
         #[command(flatten)]
-        which: Which,
+        which: PipelineSelector,
         /// Name of a step's function, or of its run; of several the first that has failed, else the last
         #[arg(long, value_name = "NAME")]
         step: Option<String>,
@@ -75,7 +75,7 @@ pub enum Pipelines {
     Stop {
         /// The pipeline run.
         #[command(flatten)]
-        which: Which,
+        which: PipelineSelector,
         /// Why, for the audit
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
@@ -92,15 +92,15 @@ pub enum Pipelines {
 
 /// One run of a pipeline.
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct PipelineSelector {
     /// Its run (run-17), or its name for the newest run
     #[arg(value_name = "PIPELINE")]
     pipeline: String,
 }
 
 /// Runs one of its subcommands.
-pub async fn run(global: &Global, printer: &Printer, verb: Pipelines) -> Outcome {
-    match verb {
+pub async fn run(global: &Global, printer: &Printer, command: Pipelines) -> Outcome {
+    match command {
         Pipelines::Run(mut args) => {
             args.pipeline.is_required = true;
             submit::run(global, printer, *args).await
@@ -112,11 +112,15 @@ pub async fn run(global: &Global, printer: &Printer, verb: Pipelines) -> Outcome
             printer.result(&list, |paint| {
                 cli_views::pipelines(&list.pipelines, amounts::now_us(), paint)
             })?;
-            alerts::mention(client, printer).await;
+            alerts::print_summary(client, printer).await;
             Ok(exit::DONE)
         }
-        Pipelines::Show { which, all, svg } => {
-            let pipeline = which.find(&global.client()?).await?;
+        Pipelines::Show {
+            which: selector,
+            all,
+            svg,
+        } => {
+            let pipeline = selector.find(&global.client()?).await?;
             let now_us = amounts::now_us();
             printer.result(&pipeline, |paint| {
                 cli_views::pipeline(&pipeline, all, now_us, paint)
@@ -129,12 +133,12 @@ pub async fn run(global: &Global, printer: &Printer, verb: Pipelines) -> Outcome
             Ok(exit::DONE)
         }
         Pipelines::Logs {
-            which,
+            which: selector,
             step,
             follow,
         } => {
             let client = &global.client()?;
-            let pipeline = which.find(client).await?;
+            let pipeline = selector.find(client).await?;
             let run = match step {
                 Some(step) => step_run(&pipeline, &step)?,
                 None => pipeline.run.id,
@@ -151,13 +155,13 @@ pub async fn run(global: &Global, printer: &Printer, verb: Pipelines) -> Outcome
             .await
         }
         Pipelines::Stop {
-            which,
+            which: selector,
             reason,
             yes,
             dry_run,
         } => {
             let client = &global.client()?;
-            let runs = vec![which.find(client).await?.run.id];
+            let runs = vec![selector.find(client).await?.run.id];
             cancel::run(
                 client,
                 printer,
@@ -178,7 +182,7 @@ async fn list(client: &Client, name: Option<String>, limit: u32) -> Result<Pipel
     client.get(&with_query("/v1/pipelines", &query)).await
 }
 
-impl Which {
+impl PipelineSelector {
     async fn find(self, client: &Client) -> Result<PipelineView, Failure> {
         let name = self.pipeline;
         let id = match parse::run_id(&name) {
@@ -196,12 +200,12 @@ impl Which {
 }
 
 fn step_run(pipeline: &PipelineView, name: &str) -> Result<String, Failure> {
-    let mut named = pipeline
+    let mut matching = pipeline
         .steps
         .iter()
         .filter(|step| step.function == name || step.name == name);
-    let failed = named.clone().find(|step| step.state == "failed");
-    let step = failed.or_else(|| named.next_back()).ok_or_else(|| {
+    let failed = matching.clone().find(|step| step.state == "failed");
+    let step = failed.or_else(|| matching.next_back()).ok_or_else(|| {
         let functions: std::collections::BTreeSet<&str> = pipeline
             .steps
             .iter()

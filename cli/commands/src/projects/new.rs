@@ -6,7 +6,7 @@ use clap::Args;
 use cli_client::{Global, parse};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
-use cli_project::templates::{RECORD, Record, Template, named};
+use cli_project::templates::{METADATA_FILE, ProjectMetadata, Template, find_by_name};
 use jiff::{Timestamp, Unit};
 use platform_proto::http::Whoami;
 use platform_spec::is_name;
@@ -50,8 +50,8 @@ pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
     let (Some(folder), Some(template)) = (&args.folder, &args.template) else {
         return known::list(global, printer).await;
     };
-    let template = named(known::all(global, printer).await?, template)?;
-    let record = Record {
+    let template = find_by_name(known::all(global, printer).await?, template)?;
+    let record = ProjectMetadata {
         project_name: name(&args, folder)?,
         template: template.name.clone(),
         created_at: now()?,
@@ -59,7 +59,7 @@ pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
     };
     let team = match args.team {
         Some(team) => Some(team),
-        None => known::answer::<Whoami>(global, "/v1/whoami")
+        None => known::try_get::<Whoami>(global, "/v1/whoami")
             .await
             .map(|whoami| whoami.tenant),
     };
@@ -82,7 +82,7 @@ pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
 
 /// As asked, else what of the folder's name a name may have.
 fn name(args: &New, folder: &Path) -> Result<String, Failure> {
-    let asked = args.name.clone().unwrap_or_else(|| {
+    let candidate = args.name.clone().unwrap_or_else(|| {
         let folder = std::path::absolute(folder).unwrap_or_default();
         let name = folder.file_name().unwrap_or_default();
         let name = name.to_string_lossy().to_lowercase();
@@ -93,9 +93,9 @@ fn name(args: &New, folder: &Path) -> Result<String, Failure> {
         let name: String = name.chars().map(letter).collect();
         name.trim_matches(['-', '.', '_']).to_owned()
     });
-    match is_name(&asked) {
-        true => Ok(asked),
-        false => Err(Failure::usage(format!("`{asked}` is no name for a project"))
+    match is_name(&candidate) {
+        true => Ok(candidate),
+        false => Err(Failure::usage(format!("`{candidate}` is no name for a project"))
             .allowed("1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit")
             .hint("choose one with --name")),
     }
@@ -111,7 +111,7 @@ fn now() -> Result<String, Failure> {
 fn create(
     folder: &Path,
     template: &Template,
-    record: &Record,
+    record: &ProjectMetadata,
     team: Option<&str>,
 ) -> Result<(), Failure> {
     let mut files = template.render(&record.project_name, &record.variables)?;
@@ -125,11 +125,11 @@ fn create(
         }
     }
     files.insert(FILE.into(), settings.trim_start().as_bytes().to_vec());
-    let is_taken = match fs::read_dir(folder) {
+    let is_occupied = match fs::read_dir(folder) {
         Ok(mut entries) => entries.next().is_some(),
         Err(_) => folder.exists(),
     };
-    if is_taken {
+    if is_occupied {
         return Err(
             Failure::usage(format!("{} exists already", folder.display()))
                 .allowed("a new folder, or an empty one")
@@ -144,7 +144,7 @@ fn create(
         }
         fs::write(&path, content).map_err(on_path("write", &path))?;
     }
-    let path = folder.join(RECORD);
+    let path = folder.join(METADATA_FILE);
     let text = serde_json::to_string_pretty(record);
     let text = text.map_err(|error| Failure::error(error.to_string()))? + "\n";
     fs::write(&path, text).map_err(on_path("write", &path))
@@ -155,15 +155,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_project_is_named_after_its_folder_as_far_as_a_name_may_be() {
-        let none = New {
+    fn project_name_defaults_to_sanitized_folder_name() {
+        let args = New {
             folder: None,
             template: None,
             name: None,
             team: None,
             variables: Vec::new(),
         };
-        let named = |folder: &str| name(&none, Path::new(folder)).ok();
+        let named = |folder: &str| name(&args, Path::new(folder)).ok();
         assert_eq!(named("work/My Churn!").as_deref(), Some("my-churn"));
         assert_eq!(named("churn.v2").as_deref(), Some("churn.v2"));
         assert_eq!(named(".."), None);

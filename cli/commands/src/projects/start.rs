@@ -5,7 +5,7 @@ use clap::Args;
 use cli_client::{Client, Global, escape};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
-use cli_project::templates::{self, RECORD};
+use cli_project::templates::{self, METADATA_FILE};
 use platform_proto::http::{DeploymentView, ModelView, Whoami};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -26,17 +26,17 @@ pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
     let client = global.client()?;
     let whoami: Whoami = client.get("/v1/whoami").await?;
     let folder = &args.folder;
-    let walk = Walk {
+    let tutorial = Tutorial {
         global,
         printer,
-        again: format!("platform start {}", folder.display()),
+        resume_command: format!("platform start {}", folder.display()),
     };
 
-    if !folder.join(RECORD).exists() {
+    if !folder.join(METADATA_FILE).exists() {
         let name = format!("{}-first-model", whoami.user);
         let target = folder.display().to_string();
         let command = ["new", "--template", TEMPLATE, "--name", &name, &target];
-        walk.step(
+        tutorial.step(
             1,
             "a project: code, sample data and tests",
             Path::new("."),
@@ -44,25 +44,30 @@ pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
         )?;
     }
     let model = templates::project(folder)?.project_name;
-    if newest(&client, &model).await.is_none() {
-        walk.step(
+    if latest_version(&client, &model).await.is_none() {
+        tutorial.step(
             2,
             "train a model, record it and register it",
             folder,
             &["run"],
         )?;
     }
-    let version = newest(&client, &model).await.ok_or_else(|| {
+    let version = latest_version(&client, &model).await.ok_or_else(|| {
         Failure::error(format!("the run has registered no model {model}")).hint("platform ps")
     })?;
     let path = format!("/v1/deployments/{}", escape(&model));
-    let served = client.get::<DeploymentView>(&path).await;
-    if !served.is_ok_and(|served| served.releases.iter().any(|one| one.version == version)) {
-        walk.step(3, "test it, and serve it at a URL", folder, &["deploy"])?;
+    let deployment = client.get::<DeploymentView>(&path).await;
+    if !deployment.is_ok_and(|deployment| {
+        deployment
+            .releases
+            .iter()
+            .any(|release| release.version == version)
+    }) {
+        tutorial.step(3, "test it, and serve it at a URL", folder, &["deploy"])?;
     }
     let version = version.to_string();
-    let ask = ["predict", &model, "--version", &version];
-    walk.step(4, "ask it", folder, &ask)?;
+    let predict = ["predict", &model, "--version", &version];
+    tutorial.step(4, "ask it", folder, &predict)?;
     printer.note(&format!(
         "\nthat was all. {0}/README.md says how to use your own data; then:\n  cd {0}\n  platform run\n  platform deploy {model} --production",
         folder.display()
@@ -70,38 +75,38 @@ pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
     Ok(exit::DONE)
 }
 
-async fn newest(client: &Client, model: &str) -> Option<u64> {
+async fn latest_version(client: &Client, model: &str) -> Option<u64> {
     let path = format!("/v1/models/{}", escape(model));
     let model: ModelView = client.get(&path).await.ok()?;
     model.versions.last().map(|version| version.version)
 }
 
-struct Walk<'a> {
+struct Tutorial<'a> {
     global: &'a Global,
     printer: &'a Printer,
     /// What goes on from here.
-    again: String,
+    resume_command: String,
 }
 
-impl Walk<'_> {
+impl Tutorial<'_> {
     /// Shows a command, and runs it as if it had been typed.
     fn step(
         &self,
         number: usize,
-        about: &str,
+        title: &str,
         folder: &Path,
         command: &[&str],
     ) -> Result<(), Failure> {
         let paint = self.printer.err;
         self.printer.note(&format!(
             "\n{}\n$ platform {}",
-            paint.bold(&format!("{number} of {STEPS}: {about}")),
+            paint.bold(&format!("{number} of {STEPS}: {title}")),
             command.join(" ")
         ));
-        let own = std::env::current_exe().map_err(|error| {
+        let executable = std::env::current_exe().map_err(|error| {
             Failure::error(format!("cannot find this program's own file: {error}"))
         })?;
-        let mut child = Command::new(own);
+        let mut child = Command::new(executable);
         child.args(command).current_dir(folder);
         let flags = [("--json", self.global.json), ("--quiet", self.global.quiet)];
         child.args(
@@ -111,20 +116,23 @@ impl Walk<'_> {
                 .map(|(flag, _)| flag),
         );
         // Flags of every command, as the environment says them.
-        let typed = [
+        let variables = [
             ("PLATFORM_URL", &self.global.url),
             ("PLATFORM_TOKEN", &self.global.token),
         ];
-        for (variable, value) in typed {
+        for (variable, value) in variables {
             child.envs(value.as_ref().map(|value| (variable, value)));
         }
-        let ended = child
+        let status = child
             .status()
             .map_err(|error| Failure::error(format!("cannot start: {error}")))?;
-        if ended.success() {
+        if status.success() {
             return Ok(());
         }
         let failure = Failure::error("this step has failed; the reason is above");
-        Err(failure.hint(format!("once that is mended, go on with: {}", self.again)))
+        Err(failure.hint(format!(
+            "once that is mended, go on with: {}",
+            self.resume_command
+        )))
     }
 }

@@ -17,9 +17,9 @@ use std::time::Duration;
 /// Tag of the runs of a project that a template began.
 pub const TEMPLATE_TAG: &str = "template";
 /// A platform that has not answered by then is left out: projects begin without one, too.
-const ASK_FOR: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// What runs took here is told once there are so many.
-const ENOUGH_RUNS: usize = 10;
+const MIN_RUNS_FOR_STATS: usize = 10;
 
 /// `platform templates`.
 #[derive(Debug, Subcommand)]
@@ -39,8 +39,8 @@ Examples:
 }
 
 /// `platform templates`.
-pub async fn run(global: &Global, printer: &Printer, verb: Templates) -> Outcome {
-    match verb {
+pub async fn run(global: &Global, printer: &Printer, command: Templates) -> Outcome {
+    match command {
         Templates::List => list(global, printer).await,
         Templates::Check { folder } => check(printer, &folder),
     }
@@ -49,14 +49,14 @@ pub async fn run(global: &Global, printer: &Printer, verb: Templates) -> Outcome
 /// The platform's templates and the company's, which take the place of those with the same name.
 pub async fn all(global: &Global, printer: &Printer) -> Result<Vec<Template>, Failure> {
     let mut all = templates::built_in()?;
-    let Some(place) = companys_place(global).await else {
+    let Some(location) = company_location(global).await else {
         return Ok(all);
     };
     let cache = config::home()?.join("templates");
-    match company::read(&place, &cache) {
-        Ok(own) => {
-            all.retain(|one| own.iter().all(|other| other.name != one.name));
-            all.extend(own);
+    match company::read(&location, &cache) {
+        Ok(custom) => {
+            all.retain(|one| custom.iter().all(|other| other.name != one.name));
+            all.extend(custom);
         }
         Err(failure) => printer.note(&format!(
             "your company's templates are left out: {}",
@@ -66,72 +66,89 @@ pub async fn all(global: &Global, printer: &Printer) -> Result<Vec<Template>, Fa
     Ok(all)
 }
 
-async fn companys_place(global: &Global) -> Option<String> {
-    let policy: PolicyView = answer(global, "/v1/policy").await?;
+async fn company_location(global: &Global) -> Option<String> {
+    let policy: PolicyView = try_get(global, "/v1/policy").await?;
     policy.runs?.templates
 }
 
 /// What the platform answers, where there is one that does so at once.
-pub async fn answer<T: DeserializeOwned>(global: &Global, path: &str) -> Option<T> {
+pub async fn try_get<T: DeserializeOwned>(global: &Global, path: &str) -> Option<T> {
     let client = global.client().ok()?;
-    let answer = tokio::time::timeout(ASK_FOR, client.get(path));
-    answer.await.ok()?.ok()
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, client.get(path));
+    response.await.ok()?.ok()
 }
 
 /// `platform templates list`, and `platform new` alone.
 pub async fn list(global: &Global, printer: &Printer) -> Outcome {
     let all = all(global, printer).await?;
-    let taken = join_all(all.iter().map(|template| taken(global, &template.name))).await;
+    let stats = join_all(
+        all.iter()
+            .map(|template| fetch_stats(global, &template.name)),
+    )
+    .await;
     let mut views = Vec::new();
     let mut rows = Vec::new();
-    for (Template { name, about, .. }, taken) in all.iter().zip(taken) {
+    for (
+        Template {
+            name,
+            manifest: about,
+            ..
+        },
+        stats,
+    ) in all.iter().zip(stats)
+    {
         let row = [name, &about.description, &about.cost, &about.time];
         let mut row = row.map(String::clone).to_vec();
-        row.push(taken.as_ref().map(Taken::words).unwrap_or_default());
+        row.push(
+            stats
+                .as_ref()
+                .map(TemplateStats::summary)
+                .unwrap_or_default(),
+        );
         rows.push(row);
         views.push(json!({
             "name": name,
             "description": about.description,
             "cost": about.cost,
             "time": about.time,
-            "taken_here": taken.map(|taken| json!({
-                "runs": taken.runs, "median_ms": taken.median_ms, "median_cost_micro": taken.median_cost_micro,
+            "taken_here": stats.map(|stats| json!({
+                "runs": stats.runs, "median_ms": stats.median_ms, "median_cost_micro": stats.median_cost_micro,
             })),
         }));
     }
     printer.result(&json!({ "templates": views }), |paint| {
-        let heads = ["template", "description", "cost", "time", "measured here"];
-        table(&heads, rows, paint)
+        let headings = ["template", "description", "cost", "time", "measured here"];
+        table(&headings, rows, paint)
     })?;
     printer.note("start one with: platform new --template NAME FOLDER");
     Ok(exit::DONE)
 }
 
 /// What the newest runs of a template really took.
-struct Taken {
+struct TemplateStats {
     runs: usize,
     median_ms: u64,
     median_cost_micro: u64,
     currency: String,
 }
 
-impl Taken {
-    fn of(runs: &[RunView]) -> Option<Self> {
+impl TemplateStats {
+    fn from_runs(runs: &[RunView]) -> Option<Self> {
         let median = |mut values: Vec<u64>| {
             values.sort_unstable();
             values.get(values.len() / 2).copied()
         };
-        let took = |run: &RunView| Some((run.ended_us?.saturating_sub(run.started_us?)) / 1000);
-        let is_enough = runs.len() >= ENOUGH_RUNS;
+        let elapsed = |run: &RunView| Some((run.ended_us?.saturating_sub(run.started_us?)) / 1000);
+        let is_enough = runs.len() >= MIN_RUNS_FOR_STATS;
         Some(Self {
             runs: runs.len(),
-            median_ms: median(runs.iter().filter_map(took).collect()).filter(|_| is_enough)?,
+            median_ms: median(runs.iter().filter_map(elapsed).collect()).filter(|_| is_enough)?,
             median_cost_micro: median(runs.iter().map(|run| run.cost_micro).collect())?,
             currency: runs.first()?.currency.clone(),
         })
     }
 
-    fn words(&self) -> String {
+    fn summary(&self) -> String {
         format!(
             "{}, {} (median of {})",
             duration_ms(self.median_ms),
@@ -141,40 +158,40 @@ impl Taken {
     }
 }
 
-async fn taken(global: &Global, template: &str) -> Option<Taken> {
+async fn fetch_stats(global: &Global, template: &str) -> Option<TemplateStats> {
     let tag = escape(&format!("{TEMPLATE_TAG}={template}"));
     let path = format!("/v1/runs?state=succeeded&limit=100&tag={tag}");
-    let list: RunList = answer(global, &path).await?;
-    Taken::of(&list.runs)
+    let list: RunList = try_get(global, &path).await?;
+    TemplateStats::from_runs(&list.runs)
 }
 
 fn check(printer: &Printer, folder: &Path) -> Outcome {
-    let found = templates::of_files(company::of_folder(folder)?);
+    let found = templates::from_files(company::read_folder(folder)?);
     if found.is_empty() {
         return Err(
             Failure::usage(format!("there is no template in {}", folder.display()))
                 .allowed("a folder for each template, with template.toml and project/"),
         );
     }
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let mut names = Vec::new();
     for template in found {
-        let made = template.and_then(|template| {
+        let rendered = template.and_then(|template| {
             let values = template.values(&[])?;
             template.render("my-project", &values)?;
             Ok(template.name)
         });
-        match made {
+        match rendered {
             Ok(name) => names.push(name),
-            Err(failure) => faults.push(failure.body.message),
+            Err(failure) => errors.push(failure.body.message),
         }
     }
-    printer.result(&json!({"templates": names, "faults": faults}), |_| {
+    printer.result(&json!({"templates": names, "faults": errors}), |_| {
         let good = names.iter().map(|name| format!("ok     {name}\n"));
-        let bad = faults.iter().map(|fault| format!("fault  {fault}\n"));
+        let bad = errors.iter().map(|fault| format!("fault  {fault}\n"));
         good.chain(bad).collect()
     })?;
-    Ok(if faults.is_empty() {
+    Ok(if errors.is_empty() {
         exit::DONE
     } else {
         exit::ERROR
@@ -187,7 +204,7 @@ mod tests {
     use crate::fixtures;
 
     #[test]
-    fn what_runs_took_is_told_once_there_are_enough() {
+    fn template_stats_require_minimum_run_count() {
         let run = |took_us: u64| RunView {
             started_us: Some(1_000_000),
             ended_us: Some(1_000_000 + took_us),
@@ -195,10 +212,10 @@ mod tests {
             ..fixtures::run()
         };
         let runs: Vec<RunView> = (1..=11).map(|minute| run(minute * 60_000_000)).collect();
-        assert!(Taken::of(&runs[..9]).is_none());
-        let taken = Taken::of(&runs).unwrap();
+        assert!(TemplateStats::from_runs(&runs[..9]).is_none());
+        let stats = TemplateStats::from_runs(&runs).unwrap();
         assert_eq!(
-            (taken.runs, taken.median_ms, taken.median_cost_micro),
+            (stats.runs, stats.median_ms, stats.median_cost_micro),
             (11, 360_000, 360_000_000)
         );
     }

@@ -5,7 +5,7 @@ use super::attach;
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions};
 use clap::Subcommand;
-use cli_client::{Client, parse, why_silent};
+use cli_client::{Client, describe_transport_error, parse};
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, amounts};
 use cli_project::pack;
@@ -52,8 +52,8 @@ Examples:
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Artifacts) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Artifacts) -> Outcome {
+    match command {
         Artifacts::List { run } => list(client, printer, &run).await,
         Artifacts::Download {
             run,
@@ -77,15 +77,15 @@ async fn upload_held(
     printer: &Printer,
     run: &str,
 ) -> Result<Option<Failure>, Failure> {
-    all_sent(client, printer, of_platform(client, run).await?).await?;
+    wait_for_uploads(client, printer, find_platform_run(client, run).await?).await?;
     let mut announced = None;
     loop {
         let held: HeldOutputs = client.post(&format!("/v1/runs/{run}/outputs"), &()).await?;
         let Some(report) = held.uploading.first() else {
             return Ok(held.unavailable.first().map(|report| {
-                let why = report.error.as_deref().unwrap_or_default();
+                let reason = report.error.as_deref().unwrap_or_default();
                 Failure::unavailable(format!(
-                    "cannot fetch the outputs of attempt {} from {}: {why}",
+                    "cannot fetch the outputs of attempt {} from {}: {reason}",
                     report.attempt, report.node
                 ))
             }));
@@ -101,20 +101,20 @@ async fn upload_held(
 }
 
 async fn list(client: &Client, printer: &Printer, run: &str) -> Outcome {
-    let mut known = of_platform(client, run).await?;
+    let mut view = find_platform_run(client, run).await?;
     if printer.json {
         // JSON lists files only and cannot say that more will come, so wait until all have.
-        known = all_sent(client, printer, known).await?;
+        view = wait_for_uploads(client, printer, view).await?;
     }
-    let kept = kept(client, printer, run, known.is_some()).await?;
-    printer.result(&kept, |paint| match kept.is_empty() {
-        true => none_kept(run, known.as_ref()),
-        false => cli_views::artifacts(&kept, paint),
+    let artifacts = fetch_artifacts(client, printer, run, view.is_some()).await?;
+    printer.result(&artifacts, |paint| match artifacts.is_empty() {
+        true => no_artifacts_message(run, view.as_ref()),
+        false => cli_views::artifacts(&artifacts, paint),
     })?;
-    match known {
-        Some(known) if printer.json => check_complete(&known),
-        Some(known) if !known.unsent.is_empty() => {
-            printer.note(&cli_views::unsent(&known));
+    match view {
+        Some(view) if printer.json => check_complete(&view),
+        Some(view) if !view.unsent.is_empty() => {
+            printer.note(&cli_views::unsent(&view));
             Ok(exit::DONE)
         }
         _ => Ok(exit::DONE),
@@ -123,20 +123,20 @@ async fn list(client: &Client, printer: &Printer, run: &str) -> Outcome {
 
 /// The platform's run with this id, or the one that a nested run belongs to. `None` for runs tracked elsewhere, whose
 /// files no node has yet to send.
-async fn of_platform(client: &Client, run: &str) -> Result<Option<RunView>, Failure> {
+async fn find_platform_run(client: &Client, run: &str) -> Result<Option<RunView>, Failure> {
     let id = run.split('.').next().filter(|id| id.starts_with("run-"));
     let Some(id) = id else {
         return Ok(None);
     };
     match client.get(&format!("/v1/runs/{id}")).await {
-        Ok(known) => Ok(Some(known)),
+        Ok(view) => Ok(Some(view)),
         Err(failure) if failure.exit == exit::NOT_FOUND => Ok(None),
         Err(failure) => Err(failure),
     }
 }
 
 /// The files that a run has kept. A run that recorded nothing is unknown to tracking and has none.
-async fn kept(
+async fn fetch_artifacts(
     client: &Client,
     printer: &Printer,
     run: &str,
@@ -157,15 +157,15 @@ async fn kept(
     }
 }
 
-fn none_kept(run: &str, known: Option<&RunView>) -> String {
-    match known {
-        Some(known) if known.ended_us.is_none() => format!("{run} has kept no files until now\n"),
+fn no_artifacts_message(run: &str, view: Option<&RunView>) -> String {
+    match view {
+        Some(view) if view.ended_us.is_none() => format!("{run} has kept no files until now\n"),
         _ => format!("{run} kept no files\n"),
     }
 }
 
 /// Waits until the nodes of an ended run have sent all that it recorded, or are lost.
-async fn all_sent(
+async fn wait_for_uploads(
     client: &Client,
     printer: &Printer,
     run: Option<RunView>,
@@ -173,8 +173,8 @@ async fn all_sent(
     match run {
         Some(run) if run.unsent.iter().any(|one| !one.is_lost) => {
             printer.note(&format!("{}: waiting for them", cli_views::unsent(&run)));
-            let patient = client.with_patience(attach::RECONNECT);
-            let sent = attach::watch(&patient, &run.id, true, |_| {}).await?;
+            let retrying_client = client.with_retry_timeout(attach::RECONNECT_TIMEOUT);
+            let sent = attach::watch(&retrying_client, &run.id, true, |_| {}).await?;
             Ok(Some(sent))
         }
         run => Ok(run),
@@ -197,54 +197,57 @@ async fn download(
     path: Option<&str>,
     to: Option<PathBuf>,
 ) -> Outcome {
-    let known = of_platform(client, run).await?;
-    let known = all_sent(client, printer, known).await?;
-    let kept = kept(client, printer, run, known.is_some()).await?;
-    let wanted = chosen(&kept, run, path)?;
-    if wanted.is_empty() {
-        printer.result(&wanted, |_| none_kept(run, known.as_ref()))?;
-        return known.as_ref().map_or(Ok(exit::DONE), check_complete);
+    let view = find_platform_run(client, run).await?;
+    let view = wait_for_uploads(client, printer, view).await?;
+    let artifacts = fetch_artifacts(client, printer, run, view.is_some()).await?;
+    let selected = select_artifacts(&artifacts, run, path)?;
+    if selected.is_empty() {
+        printer.result(&selected, |_| no_artifacts_message(run, view.as_ref()))?;
+        return view.as_ref().map_or(Ok(exit::DONE), check_complete);
     }
-    let is_beside_code = to.is_none();
+    let is_default_folder = to.is_none();
     let folder = to.unwrap_or_else(|| PathBuf::from(run));
     std::fs::create_dir_all(&folder).map_err(on_path("create", &folder))?;
     let root =
         Dir::open_ambient_dir(&folder, ambient_authority()).map_err(on_path("open", &folder))?;
-    if is_beside_code {
-        keep_here(&root).map_err(on_path("write into", &folder))?;
+    if is_default_folder {
+        exclude_from_upload(&root).map_err(on_path("write into", &folder))?;
     }
-    let bar = printer.byte_bar(wanted.iter().map(|file| file.size_bytes).sum(), "fetching");
-    for file in &wanted {
+    let bar = printer.byte_bar(
+        selected.iter().map(|file| file.size_bytes).sum(),
+        "fetching",
+    );
+    for file in &selected {
         fetch(client, &root, file, |bytes| bar.inc(bytes)).await?;
     }
     bar.finish_and_clear();
-    printer.result(&wanted, |_| {
-        wanted
+    printer.result(&selected, |_| {
+        selected
             .iter()
             .map(|file| format!("{}\n", folder.join(&file.path).display()))
             .collect()
     })?;
-    let size: u64 = wanted.iter().map(|file| file.size_bytes).sum();
-    let files = amounts::count(wanted.len() as u64, "file", "files");
+    let size: u64 = selected.iter().map(|file| file.size_bytes).sum();
+    let files = amounts::count(selected.len() as u64, "file", "files");
     printer.note(&format!("{files}, {}", amounts::bytes(size)));
-    if let Some(known) = known {
-        if known.ended_us.is_none() {
-            printer.note(&format!("{} still runs: more may follow", known.id));
+    if let Some(view) = view {
+        if view.ended_us.is_none() {
+            printer.note(&format!("{} still runs: more may follow", view.id));
         }
-        return check_complete(&known);
+        return check_complete(&view);
     }
     Ok(exit::DONE)
 }
 
 /// Adds an ignore file, so that the next `platform run` does not upload the downloaded files.
-fn keep_here(fetched: &Dir) -> std::io::Result<()> {
+fn exclude_from_upload(fetched: &Dir) -> std::io::Result<()> {
     match fetched.exists(pack::OWN_RULES) {
         true => Ok(()),
         false => fetched.write(pack::OWN_RULES, "*\n"),
     }
 }
 
-fn chosen<'a>(
+fn select_artifacts<'a>(
     files: &'a [Artifact],
     run: &str,
     path: Option<&str>,
@@ -252,23 +255,23 @@ fn chosen<'a>(
     let Some(path) = path else {
         return Ok(files.iter().collect());
     };
-    let asked = path.trim_end_matches('/');
-    let beneath = format!("{asked}/");
+    let requested = path.trim_end_matches('/');
+    let prefix = format!("{requested}/");
     let found: Vec<&Artifact> = files
         .iter()
-        .filter(|file| file.path == asked || file.path.starts_with(&beneath))
+        .filter(|file| file.path == requested || file.path.starts_with(&prefix))
         .collect();
     if found.is_empty() {
-        let known: Vec<&str> = files
+        let available: Vec<&str> = files
             .iter()
             .take(10)
             .map(|file| file.path.as_str())
             .collect();
         return Err(Failure::not_found(format!("{run} kept no file `{path}`"))
-            .allowed(if known.is_empty() {
+            .allowed(if available.is_empty() {
                 "it kept none".to_owned()
             } else {
-                known.join(", ")
+                available.join(", ")
             })
             .hint(format!("platform artifacts list {run}")));
     }
@@ -283,13 +286,13 @@ pub async fn fetch(
     progress: impl Fn(u64),
 ) -> Result<(), Failure> {
     let path = Path::new(&file.path);
-    let writing =
+    let write_error =
         |error: std::io::Error| Failure::error(format!("cannot write {}: {error}", file.path));
     if let Some(parent) = path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty())
     {
-        root.create_dir_all(parent).map_err(writing)?;
+        root.create_dir_all(parent).map_err(write_error)?;
     }
     let name = path
         .file_name()
@@ -304,17 +307,21 @@ pub async fn fetch(
             &partial,
             OpenOptions::new().write(true).create(true).truncate(true),
         )
-        .map_err(writing)?;
+        .map_err(write_error)?;
     let mut body = client.stream(&format!("/v1/blobs/{}", file.sha256)).await?;
     let mut digest = Sha256::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            Failure::unavailable(format!("{} broke off: {}", file.path, why_silent(&error)))
-                .hint("ask again; what is whole stays")
+            Failure::unavailable(format!(
+                "{} broke off: {}",
+                file.path,
+                describe_transport_error(&error)
+            ))
+            .hint("ask again; what is whole stays")
         })?;
         if let Ok(chunk) = frame.into_data() {
             digest.update(&chunk);
-            output.write_all(&chunk).map_err(writing)?;
+            output.write_all(&chunk).map_err(write_error)?;
             progress(chunk.len() as u64);
         }
     }
@@ -326,7 +333,7 @@ pub async fn fetch(
         ))
         .hint("ask again"));
     }
-    root.rename(&partial, root, path).map_err(writing)
+    root.rename(&partial, root, path).map_err(write_error)
 }
 
 #[cfg(test)]
@@ -342,12 +349,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_fetched_into_a_project_is_not_sent_with_its_next_run() {
+    fn downloaded_artifacts_are_excluded_from_next_upload() {
         let project = tempfile::tempdir().unwrap();
         let fetched = project.path().join("run-1");
         std::fs::create_dir(&fetched).unwrap();
         std::fs::write(fetched.join("model.bin"), "weights").unwrap();
-        keep_here(&Dir::open_ambient_dir(&fetched, ambient_authority()).unwrap()).unwrap();
+        exclude_from_upload(&Dir::open_ambient_dir(&fetched, ambient_authority()).unwrap())
+            .unwrap();
         let sent = pack::list(project.path(), 1 << 20).unwrap();
         assert_eq!(sent.files(), 0, "{sent:?}");
     }
@@ -360,7 +368,7 @@ mod tests {
             file("plotsy.txt"),
         ];
         let names = |path| {
-            chosen(&files, "run-1", path)
+            select_artifacts(&files, "run-1", path)
                 .map(|found| found.iter().map(|f| f.path.clone()).collect::<Vec<_>>())
         };
         assert_eq!(

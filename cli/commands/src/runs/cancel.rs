@@ -27,7 +27,7 @@ pub struct Cancel {
 /// What was told to stop.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Stopped {
+enum CancelResponse {
     Run(Box<RunView>),
     Array(Box<ArrayView>),
 }
@@ -54,10 +54,10 @@ pub async fn run(client: &Client, printer: &Printer, args: Cancel) -> Outcome {
     for run in runs {
         match stop(client, run, &request).await {
             Ok(stopped) if printer.json => printer.event(&stopped)?,
-            Ok(Stopped::Run(view)) => {
+            Ok(CancelResponse::Run(view)) => {
                 printer.text(&format!("{} {}", view.id, printer.out.state(&view.state)));
             }
-            Ok(Stopped::Array(view)) => {
+            Ok(CancelResponse::Array(view)) => {
                 printer.text(&format!("{} {}", view.id, cli_views::array_progress(&view)));
             }
             // The others are still to be stopped.
@@ -70,12 +70,16 @@ pub async fn run(client: &Client, printer: &Printer, args: Cancel) -> Outcome {
     Ok(code)
 }
 
-async fn stop(client: &Client, run: &str, request: &CancelRequest) -> Result<Stopped, Failure> {
+async fn stop(
+    client: &Client,
+    run: &str,
+    request: &CancelRequest,
+) -> Result<CancelResponse, Failure> {
     let path = format!("{}/cancel", run_path(run));
     Ok(if is_array(run) {
-        Stopped::Array(client.post(&path, request).await?)
+        CancelResponse::Array(client.post(&path, request).await?)
     } else {
-        Stopped::Run(client.post(&path, request).await?)
+        CancelResponse::Run(client.post(&path, request).await?)
     })
 }
 
@@ -96,8 +100,8 @@ async fn preview(client: &Client, printer: &Printer, runs: &[String]) -> Outcome
     }
     list.runs.retain(|run| run.ended_us.is_none());
     list.arrays.retain(|array| array.ended_us.is_none());
-    let nothing = list.runs.is_empty() && list.arrays.is_empty();
-    printer.finish(&list, |paint| match nothing {
+    let is_empty = list.runs.is_empty() && list.arrays.is_empty();
+    printer.finish(&list, |paint| match is_empty {
         true => "none of them runs\n".to_owned(),
         false => format!(
             "would be stopped\n{}",

@@ -5,7 +5,7 @@ use cli_client::{Client, escape};
 use cli_output::Printer;
 use cli_output::failure::{Outcome, exit};
 use cli_views::decisions;
-use platform_proto::http::{DecisionList, DecisionReplay, FromBooks};
+use platform_proto::http::{DecisionList, DecisionReplay, ReportWithGaps};
 
 /// `platform decisions`.
 #[derive(Debug, Subcommand)]
@@ -27,17 +27,17 @@ pub enum Decisions {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Decisions) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Decisions) -> Outcome {
+    match command {
         Decisions::List { limit } => list(client, printer, limit).await,
         Decisions::Replay { id } => replay(client, printer, id).await,
     }
 }
 
 /// `platform runs decisions`.
-pub async fn of_run(client: &Client, printer: &Printer, run: &str) -> Outcome {
+pub async fn list_for_run(client: &Client, printer: &Printer, run: &str) -> Outcome {
     let path = format!("/v1/runs/{}/decisions", escape(run));
-    let list: FromBooks<DecisionList> = client.get(&path).await?;
+    let list: ReportWithGaps<DecisionList> = client.get(&path).await?;
     printer.report(&list, |paint| {
         decisions::decisions(&list.report, Some(run), paint)
     })?;
@@ -45,7 +45,8 @@ pub async fn of_run(client: &Client, printer: &Printer, run: &str) -> Outcome {
 }
 
 async fn list(client: &Client, printer: &Printer, limit: u32) -> Outcome {
-    let list: FromBooks<DecisionList> = client.get(&format!("/v1/decisions?limit={limit}")).await?;
+    let list: ReportWithGaps<DecisionList> =
+        client.get(&format!("/v1/decisions?limit={limit}")).await?;
     printer.report(&list, |paint| {
         decisions::decisions(&list.report, None, paint)
     })?;

@@ -59,8 +59,8 @@ pub async fn run(
     agent_runtime::cache::package::unpack_from(
         content,
         &folder,
-        agent_runtime::cache::package::LIMIT_BYTES,
-        agent_runtime::cache::package::LIMIT_ENTRIES,
+        agent_runtime::cache::package::MAX_UNPACKED_BYTES,
+        agent_runtime::cache::package::MAX_ENTRIES,
     )
     .map_err(|error| Failure::error(error.to_string()))?;
     let shown = folder.display().to_string();

@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use platform_proto::agent::inward::Part as In;
 use platform_proto::agent::outward::Part as Out;
 use platform_proto::agent::{Inward, MemberKey, Outward, VisitRequest};
-use platform_proto::frames::{Messages, encode};
+use platform_proto::frames::{MessageReader, encode};
 use platform_proto::http::RunView;
 use serde::Serialize;
 use std::io::{IsTerminal, Read, Write};
@@ -21,10 +21,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 /// Pieces on their way; past it whoever writes them waits.
-const IN_FLIGHT: usize = 16;
-const PIECE_BYTES: usize = 16 * 1024;
+const MAX_QUEUED_CHUNKS: usize = 16;
+const CHUNK_BYTES: usize = 16 * 1024;
 /// The node's agent gives a sign of life every ten seconds.
-const HEARD_WITHIN: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bash where the run's machine has it.
 const SHELL: [&str; 3] = [
     "sh",
@@ -52,7 +52,12 @@ pub struct Exec {
     #[arg(value_name = "RUN", value_parser = parse::run_id)]
     pub run: String,
     /// Which member of the gang
-    #[arg(long = "node-rank", alias = "member", value_name = "RANK", default_value_t = 0)]
+    #[arg(
+        long = "node-rank",
+        alias = "member",
+        value_name = "RANK",
+        default_value_t = 0
+    )]
     pub member: u32,
     /// What to start [default: a shell]
     #[arg(value_name = "COMMAND", last = true)]
@@ -67,44 +72,44 @@ pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
         command,
     } = args;
     let run = &run;
-    check_runs(client, run).await?;
+    require_running(client, run).await?;
     let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     let request = VisitRequest {
-        key: Some(of(member)),
+        key: Some(rank_key(member)),
         command: if command.is_empty() {
             SHELL.map(str::to_owned).to_vec()
         } else {
             command
         },
-        terminal: has_terminal.then(terminal::own),
+        terminal: has_terminal.then(terminal::current),
         ..VisitRequest::default()
     };
-    let (sending, mut answer) = open(client, run, &request).await?;
-    let _raw = has_terminal.then(terminal::Changed::raw).transpose()?;
-    let keyboard = sending.clone();
+    let (sender, mut response) = open_session(client, run, &request).await?;
+    let _raw = has_terminal.then(terminal::ModeGuard::raw).transpose()?;
+    let stdin_sender = sender.clone();
     // Reading a terminal cannot be given up, so it has a thread that ends with the process.
-    std::thread::spawn(move || read_input(&keyboard));
+    std::thread::spawn(move || read_input(&stdin_sender));
     let mut resized = signal(SignalKind::window_change())
         .map_err(|error| Failure::error(format!("cannot hear of the terminal's size: {error}")))?;
     let code = loop {
-        let piece = tokio::select! {
-            piece = hear(&mut answer) => piece?,
+        let chunk = tokio::select! {
+            chunk = receive(&mut response) => chunk?,
             Some(()) = resized.recv(), if has_terminal => {
-                let _ = sending.send(inward(In::Terminal(terminal::own()))).await;
+                let _ = sender.send(encode_input(In::Terminal(terminal::current()))).await;
                 continue;
             }
         };
-        let Some(piece) = piece else {
-            return Err(broken("it ended without an exit code"));
+        let Some(chunk) = chunk else {
+            return Err(connection_error("it ended without an exit code"));
         };
-        match piece.part {
+        match chunk.part {
             Some(Out::Output(bytes)) => printer.bytes(&bytes),
             Some(Out::Errors(bytes)) => {
                 let mut errors = std::io::stderr().lock();
                 let _ = errors.write_all(&bytes).and_then(|()| errors.flush());
             }
             Some(Out::ExitCode(code)) => break code,
-            Some(Out::Refusal(why)) => return Err(Failure::error(why)),
+            Some(Out::Refusal(reason)) => return Err(Failure::error(reason)),
             None => {}
         }
     };
@@ -112,22 +117,22 @@ pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
 }
 
 /// Runs a command in a run, and returns its standard output if it succeeds.
-pub async fn output_of(
+pub async fn capture_output(
     client: &Client,
     run: &str,
-    member: u32,
+    rank: u32,
     command: &[&str],
 ) -> Result<Vec<u8>, Failure> {
     let command = command.iter().map(|word| (*word).to_owned()).collect();
     let request = VisitRequest {
-        key: Some(of(member)),
+        key: Some(rank_key(rank)),
         command,
         ..VisitRequest::default()
     };
-    let (_input, mut response) = open(client, run, &request).await?;
+    let (_input, mut response) = open_session(client, run, &request).await?;
     let (mut output, mut errors) = (Vec::new(), Vec::new());
-    while let Some(piece) = hear(&mut response).await? {
-        match piece.part {
+    while let Some(chunk) = receive(&mut response).await? {
+        match chunk.part {
             Some(Out::Output(bytes)) => output.extend(bytes),
             Some(Out::Errors(bytes)) => errors.extend(bytes),
             Some(Out::ExitCode(0)) => return Ok(output),
@@ -137,24 +142,24 @@ pub async fn output_of(
                     String::from_utf8_lossy(&errors).trim()
                 )));
             }
-            Some(Out::Refusal(why)) => return Err(Failure::error(why)),
+            Some(Out::Refusal(reason)) => return Err(Failure::error(reason)),
             None => {}
         }
     }
-    Err(broken("it ended without an exit code"))
+    Err(connection_error("it ended without an exit code"))
 }
 
 /// Sends what comes in here until it ends, or nobody takes it.
-fn read_input(sending: &mpsc::Sender<Bytes>) {
+fn read_input(sender: &mpsc::Sender<Bytes>) {
     let mut input = std::io::stdin().lock();
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
-        let part = match input.read(&mut piece) {
+        let part = match input.read(&mut chunk) {
             Ok(0) | Err(_) => In::End(true),
-            Ok(length) => In::Input(piece[..length].to_vec()),
+            Ok(length) => In::Input(chunk[..length].to_vec()),
         };
         let is_last = matches!(part, In::End(_));
-        if sending.blocking_send(inward(part)).is_err() || is_last {
+        if sender.blocking_send(encode_input(part)).is_err() || is_last {
             return;
         }
     }
@@ -182,13 +187,18 @@ pub struct PortForward {
     #[arg(long, value_name = "PORT")]
     pub local: Option<u16>,
     /// Which member of the gang
-    #[arg(long = "node-rank", alias = "member", value_name = "RANK", default_value_t = 0)]
+    #[arg(
+        long = "node-rank",
+        alias = "member",
+        value_name = "RANK",
+        default_value_t = 0
+    )]
     pub member: u32,
 }
 
 /// Where a port of a run is reached from here.
 #[derive(Debug, Serialize)]
-struct Forwarded<'a> {
+struct PortMapping<'a> {
     run: &'a str,
     port: u16,
     address: String,
@@ -198,7 +208,7 @@ struct Forwarded<'a> {
 pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward) -> Outcome {
     let (run, port) = (&args.run, args.port);
     let local = args.local.unwrap_or(port);
-    check_runs(client, run).await?;
+    require_running(client, run).await?;
     let listener = TcpListener::bind(("127.0.0.1", local)).await;
     let listener = listener.map_err(|error| {
         Failure::error(format!("cannot listen on port {local} here: {error}"))
@@ -207,22 +217,22 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
     let address = listener
         .local_addr()
         .map_err(|error| Failure::error(error.to_string()))?;
-    let forwarded = Forwarded {
+    let mapping = PortMapping {
         run,
         port,
         address: format!("http://{address}"),
     };
     if printer.json {
-        printer.event(&forwarded)?;
+        printer.event(&mapping)?;
     } else {
         printer.text(&format!(
             "{} leads to port {port} of {run}",
-            forwarded.address
+            mapping.address
         ));
         printer.note("Ctrl-C ends it; the run goes on");
     }
     let request = VisitRequest {
-        key: Some(of(args.member)),
+        key: Some(rank_key(args.member)),
         port: port.into(),
         ..VisitRequest::default()
     };
@@ -233,7 +243,7 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
             _ = tokio::signal::ctrl_c() => return Ok(exit::DONE),
             Some(failure) = failed.recv() => {
                 // It may not listen yet; but one that has ended never will again.
-                check_runs(client, run).await?;
+                require_running(client, run).await?;
                 printer.failure(&failure);
                 continue;
             }
@@ -258,25 +268,25 @@ async fn connect(
     request: &VisitRequest,
     stream: TcpStream,
 ) -> Result<(), Failure> {
-    let (sending, mut answer) = open(client, run, request).await?;
+    let (sender, mut response) = open_session(client, run, request).await?;
     let (mut reader, mut writer) = stream.into_split();
     let reading = async {
-        let mut piece = vec![0; PIECE_BYTES];
-        while let Ok(length @ 1..) = reader.read(&mut piece).await {
-            let part = In::Input(piece[..length].to_vec());
-            if sending.send(inward(part)).await.is_err() {
+        let mut chunk = vec![0; CHUNK_BYTES];
+        while let Ok(length @ 1..) = reader.read(&mut chunk).await {
+            let part = In::Input(chunk[..length].to_vec());
+            if sender.send(encode_input(part)).await.is_err() {
                 break;
             }
         }
-        let _ = sending.send(inward(In::End(true))).await;
+        let _ = sender.send(encode_input(In::End(true))).await;
         // What is still to come is awaited, though nothing more is asked.
         std::future::pending::<()>().await;
     };
     let writing = async {
-        while let Some(piece) = hear(&mut answer).await? {
-            match piece.part {
+        while let Some(chunk) = receive(&mut response).await? {
+            match chunk.part {
                 Some(Out::Output(bytes)) if writer.write_all(&bytes).await.is_err() => break,
-                Some(Out::Refusal(why)) => return Err(Failure::error(why)),
+                Some(Out::Refusal(reason)) => return Err(Failure::error(reason)),
                 _ => {}
             }
         }
@@ -288,48 +298,48 @@ async fn connect(
     }
 }
 
-type Answer = Messages<BodyDataStream<Incoming>>;
+type ResponseStream = MessageReader<BodyDataStream<Incoming>>;
 
-async fn open(
+async fn open_session(
     client: &Client,
     run: &str,
     request: &VisitRequest,
-) -> Result<(mpsc::Sender<Bytes>, Answer), Failure> {
-    let (sending, queue) = mpsc::channel(IN_FLIGHT);
+) -> Result<(mpsc::Sender<Bytes>, ResponseStream), Failure> {
+    let (sender, queue) = mpsc::channel(MAX_QUEUED_CHUNKS);
     // An empty queue takes it.
-    let _ = sending.try_send(encode(request));
-    let answer = client
+    let _ = sender.try_send(encode(request));
+    let response = client
         .duplex(&format!("/v1/runs/{run}/enter"), queue)
         .await?;
-    Ok((sending, Messages::of(answer.into_data_stream())))
+    Ok((sender, MessageReader::new(response.into_data_stream())))
 }
 
 /// What comes next; `None` at the end.
-async fn hear(answer: &mut Answer) -> Result<Option<Outward>, Failure> {
-    match tokio::time::timeout(HEARD_WITHIN, answer.next()).await {
-        Ok(piece) => piece.map_err(broken),
-        Err(_) => Err(broken("nothing was heard of it for a minute")),
+async fn receive(response: &mut ResponseStream) -> Result<Option<Outward>, Failure> {
+    match tokio::time::timeout(IDLE_TIMEOUT, response.next()).await {
+        Ok(chunk) => chunk.map_err(connection_error),
+        Err(_) => Err(connection_error("nothing was heard of it for a minute")),
     }
 }
 
-fn inward(part: In) -> Bytes {
+fn encode_input(part: In) -> Bytes {
     encode(&Inward { part: Some(part) })
 }
 
 /// The platform knows which attempt runs.
-fn of(member: u32) -> MemberKey {
+fn rank_key(rank: u32) -> MemberKey {
     MemberKey {
-        member,
+        member: rank,
         ..MemberKey::default()
     }
 }
 
-fn broken(why: impl std::fmt::Display) -> Failure {
-    Failure::unavailable(format!("the connection to the run broke off: {why}"))
+fn connection_error(reason: impl std::fmt::Display) -> Failure {
+    Failure::unavailable(format!("the connection to the run broke off: {reason}"))
 }
 
 /// The run, if it is running.
-pub async fn check_runs(client: &Client, run: &str) -> Result<RunView, Failure> {
+pub async fn require_running(client: &Client, run: &str) -> Result<RunView, Failure> {
     let view: RunView = client.get(&format!("/v1/runs/{run}")).await?;
     if view.state == "running" {
         return Ok(view);

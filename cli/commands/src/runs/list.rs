@@ -1,16 +1,16 @@
 //! `platform runs list` and `platform runs compare`.
 
-use super::show::{Known, known};
+use super::show::{RunDetails, fetch_run};
 use clap::Args;
 use cli_client::{Client, is_array, parse, with_query};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
-use platform_proto::http::{FromBooks, RunList, TrackedList, TrackedRun};
+use platform_proto::http::{ReportWithGaps, RunList, TrackedList, TrackedRun};
 
 /// Runs that are compared side by side. More of them are rows.
-const MOST_COLUMNS: usize = 4;
+const MAX_COLUMNS: usize = 4;
 /// Largest page of the API.
-const LARGEST_PAGE: u32 = 1_000;
+const MAX_PAGE_SIZE: u32 = 1_000;
 
 /// `platform runs list` with a filter or an order.
 async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcome {
@@ -22,15 +22,15 @@ async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcom
         ("limit", Some(args.limit.to_string())),
         ("before", args.before),
     ];
-    let list: FromBooks<TrackedList> = client.get(&with_query("/v1/tracking", &query)).await?;
-    let asked = cli_views::fields_in(&[args.sort.as_deref(), args.filter.as_deref()]);
+    let list: ReportWithGaps<TrackedList> = client.get(&with_query("/v1/tracking", &query)).await?;
+    let fields = cli_views::fields_in(&[args.sort.as_deref(), args.filter.as_deref()]);
     printer.report(&list, |paint| {
-        cli_views::found(&list.report.runs, &asked, amounts::now_us(), paint)
+        cli_views::search_results(&list.report.runs, &fields, amounts::now_us(), paint)
     })?;
     if list.report.next.is_some() {
         printer.note(&format!(
             "there are more; see them with --limit {}",
-            args.limit.saturating_mul(5).min(LARGEST_PAGE)
+            args.limit.saturating_mul(5).min(MAX_PAGE_SIZE)
         ));
     }
     Ok(exit::DONE)
@@ -39,44 +39,45 @@ async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcom
 /// `platform runs compare`.
 pub async fn compare(client: &Client, printer: &Printer, runs: &[String]) -> Outcome {
     let (arrays, runs): (Vec<&String>, Vec<&String>) = runs.iter().partition(|run| is_array(run));
-    if arrays.is_empty() && runs.len() <= MOST_COLUMNS {
+    if arrays.is_empty() && runs.len() <= MAX_COLUMNS {
         let compared = futures::future::try_join_all(
             runs.into_iter()
-                .map(|run| with_records(client, printer, run)),
+                .map(|run| fetch_with_tracking(client, printer, run)),
         )
         .await?;
         return printer.finish(&compared, |paint| {
             let columns = compared
                 .iter()
-                .map(|known| (known.run.clone(), known.tracked.clone()));
+                .map(|details| (details.run.clone(), details.tracked.clone()));
             cli_views::comparison(&columns.collect::<Vec<_>>(), amounts::now_us(), paint)
         });
     }
     let mut found: Vec<TrackedRun> = Vec::new();
     for array in &arrays {
-        found.extend(all_of(client, array).await?.into_iter().rev());
+        found.extend(fetch_array_runs(client, array).await?.into_iter().rev());
     }
     let singles = runs
         .into_iter()
-        .map(|run| with_records(client, printer, run));
+        .map(|run| fetch_with_tracking(client, printer, run));
     let singles = futures::future::try_join_all(singles).await?;
-    found.extend(singles.into_iter().filter_map(|known| known.tracked));
+    found.extend(singles.into_iter().filter_map(|details| details.tracked));
     printer.finish(&found, |paint| {
-        cli_views::found(&found, &[], amounts::now_us(), paint)
+        cli_views::search_results(&found, &[], amounts::now_us(), paint)
     })
 }
 
 /// Every tracked run of an array, newest first. An array can be larger than a page.
-async fn all_of(client: &Client, array: &str) -> Result<Vec<TrackedRun>, Failure> {
+async fn fetch_array_runs(client: &Client, array: &str) -> Result<Vec<TrackedRun>, Failure> {
     let (mut runs, mut after) = (Vec::new(), None);
     loop {
         let query = [
             ("array", Some(array.to_owned())),
             ("details", Some("true".to_owned())),
-            ("limit", Some(LARGEST_PAGE.to_string())),
+            ("limit", Some(MAX_PAGE_SIZE.to_string())),
             ("after", after),
         ];
-        let list: FromBooks<TrackedList> = client.get(&with_query("/v1/tracking", &query)).await?;
+        let list: ReportWithGaps<TrackedList> =
+            client.get(&with_query("/v1/tracking", &query)).await?;
         runs.extend(list.report.runs);
         after = list.report.next;
         if after.is_none() {
@@ -86,8 +87,12 @@ async fn all_of(client: &Client, array: &str) -> Result<Vec<TrackedRun>, Failure
 }
 
 /// [`known`] does not wait for a slow database, but a comparison without one run's results would mislead.
-async fn with_records(client: &Client, printer: &Printer, run: &str) -> Result<Known, Failure> {
-    let mut found = known(client, run).await?;
+async fn fetch_with_tracking(
+    client: &Client,
+    printer: &Printer,
+    run: &str,
+) -> Result<RunDetails, Failure> {
+    let mut found = fetch_run(client, run).await?;
     if found.tracked.is_none() {
         match client
             .get::<TrackedRun>(&format!("/v1/tracking/{run}"))
@@ -187,7 +192,7 @@ pub async fn list(client: &Client, printer: &Printer, args: List) -> Outcome {
     if let Some(notice) = &list.notice {
         printer.note(notice);
     }
-    crate::support::alerts::mention(client, printer).await;
+    crate::support::alerts::print_summary(client, printer).await;
     Ok(exit::DONE)
 }
 
@@ -198,7 +203,7 @@ async fn list_tracked(
     before: Option<String>,
 ) -> Outcome {
     let query = [("limit", Some(limit.to_string())), ("before", before)];
-    let list: FromBooks<TrackedList> = client.get(&with_query("/v1/tracking", &query)).await?;
+    let list: ReportWithGaps<TrackedList> = client.get(&with_query("/v1/tracking", &query)).await?;
     printer.report(&list, |paint| {
         cli_views::tracked_list(&list.report, amounts::now_us(), paint)
     })?;

@@ -1,10 +1,10 @@
 //! `platform runs logs`: what a run wrote, until now or until it ends.
 
-use super::attach::{self as watch, Follow, Until, log_path};
+use super::attach::{self as watch, FollowOptions, ReadUntil, log_path};
 use clap::Args;
-use cli_client::{Client, parse, why_silent};
+use cli_client::{Client, describe_transport_error, parse};
 use cli_output::Printer;
-use cli_output::escapes::Strip;
+use cli_output::escapes::EscapeFilter;
 use cli_output::failure::{Failure, Outcome, exit};
 use http_body_util::BodyExt;
 use platform_proto::http::RunView;
@@ -34,7 +34,12 @@ pub struct Logs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub attempt: Option<u32>,
     /// Which member of the gang
-    #[arg(long = "node-rank", alias = "member", value_name = "RANK", default_value_t = 0)]
+    #[arg(
+        long = "node-rank",
+        alias = "member",
+        value_name = "RANK",
+        default_value_t = 0
+    )]
     pub member: u32,
     /// Keep terminal escapes as the workload wrote them
     #[arg(long)]
@@ -50,39 +55,39 @@ pub async fn run(client: &Client, printer: &Printer, args: Logs) -> Outcome {
 }
 
 /// `platform runs attach`.
-pub async fn attach(client: &Client, printer: &Printer, run: String, member: u32) -> Outcome {
-    let wanted = Logs {
+pub async fn attach(client: &Client, printer: &Printer, run: String, rank: u32) -> Outcome {
+    let args = Logs {
         run,
-        member,
+        member: rank,
         ..Logs::default()
     };
-    follow(client, printer, &wanted, true).await
+    follow(client, printer, &args, true).await
 }
 
 /// Prints what the log holds now. A connection that breaks is taken up at the byte it broke at.
-pub async fn print(client: &Client, printer: &Printer, wanted: &Logs) -> Outcome {
-    let mut strip = Strip::new(printer.out.on);
-    let (mut offset, mut breaks, mut last) = (0u64, 0, b'\n');
+pub async fn print(client: &Client, printer: &Printer, args: &Logs) -> Outcome {
+    let mut strip = EscapeFilter::new(printer.out.on);
+    let (mut offset, mut retries, mut last) = (0u64, 0, b'\n');
     loop {
         let mut body = client
             .stream(&log_path(
-                &wanted.run,
-                wanted.attempt,
-                wanted.member,
+                &args.run,
+                args.attempt,
+                args.member,
                 offset,
-                Until::Now,
+                ReadUntil::Now,
             ))
             .await?;
-        let broken = loop {
+        let interruption = loop {
             match body.frame().await {
                 None => break None,
-                Some(Err(error)) => break Some(why_silent(&error)),
+                Some(Err(error)) => break Some(describe_transport_error(&error)),
                 Some(Ok(frame)) => {
                     let Ok(chunk) = frame.into_data() else {
                         continue;
                     };
                     offset += chunk.len() as u64;
-                    let shown = if wanted.raw {
+                    let shown = if args.raw {
                         chunk.to_vec()
                     } else {
                         strip.push(&chunk)
@@ -92,14 +97,14 @@ pub async fn print(client: &Client, printer: &Printer, wanted: &Logs) -> Outcome
                 }
             }
         };
-        match broken {
+        match interruption {
             None => break,
-            Some(why) if breaks >= 5 => {
+            Some(reason) if retries >= 5 => {
                 return Err(Failure::unavailable(format!(
-                    "the log broke off at byte {offset}: {why}"
+                    "the log broke off at byte {offset}: {reason}"
                 )));
             }
-            Some(_) => breaks += 1,
+            Some(_) => retries += 1,
         }
     }
     if printer.live && last != b'\n' {
@@ -107,42 +112,42 @@ pub async fn print(client: &Client, printer: &Printer, wanted: &Logs) -> Outcome
     }
     if offset == 0
         && let Ok(run) = client
-            .get::<RunView>(&format!("/v1/runs/{}", wanted.run))
+            .get::<RunView>(&format!("/v1/runs/{}", args.run))
             .await
     {
-        tell_waiting(printer, &run);
+        explain_empty_log(printer, &run);
     }
     Ok(exit::DONE)
 }
 
 /// A log is blank while its run waits, which nobody would know.
-fn tell_waiting(printer: &Printer, run: &RunView) {
-    if let Some(why) = why_blank(run) {
-        printer.note(&why);
+fn explain_empty_log(printer: &Printer, run: &RunView) {
+    if let Some(reason) = empty_log_reason(run) {
+        printer.note(&reason);
     }
 }
 
-fn why_blank(run: &RunView) -> Option<String> {
+fn empty_log_reason(run: &RunView) -> Option<String> {
     let (id, state) = (&run.id, &run.state);
-    let waits = run.attempts.is_empty() && run.ended_us.is_none();
-    waits.then(|| {
+    let is_waiting = run.attempts.is_empty() && run.ended_us.is_none();
+    is_waiting.then(|| {
         format!("{id} is {state} and has written nothing yet; why: platform runs explain {id}")
     })
 }
 
 /// Prints the log until the run ends, for who attaches with all else that befalls it; exits as the run did.
-async fn follow(client: &Client, printer: &Printer, wanted: &Logs, attaches: bool) -> Outcome {
-    let run: RunView = client.get(&format!("/v1/runs/{}", wanted.run)).await?;
-    if !attaches {
-        tell_waiting(printer, &run);
+async fn follow(client: &Client, printer: &Printer, args: &Logs, is_attach: bool) -> Outcome {
+    let run: RunView = client.get(&format!("/v1/runs/{}", args.run)).await?;
+    if !is_attach {
+        explain_empty_log(printer, &run);
     }
-    let follow = Follow {
-        sent: None,
-        attempt: wanted.attempt,
-        member: wanted.member,
-        raw: wanted.raw,
-        summary: attaches,
-        attaches,
+    let follow = FollowOptions {
+        uploaded: None,
+        attempt: args.attempt,
+        rank: args.member,
+        raw: args.raw,
+        summary: is_attach,
+        is_attach,
     };
     watch::attach(client, printer, run, follow).await
 }
@@ -153,11 +158,11 @@ mod tests {
     use crate::fixtures;
 
     #[test]
-    fn a_log_that_is_blank_because_its_run_waits_says_so() {
+    fn explains_empty_log_of_queued_run() {
         assert_eq!(
-            why_blank(&fixtures::waiting()).as_deref(),
+            empty_log_reason(&fixtures::waiting()).as_deref(),
             Some("run-18 is queued and has written nothing yet; why: platform runs explain run-18")
         );
-        assert_eq!(why_blank(&fixtures::run()), None);
+        assert_eq!(empty_log_reason(&fixtures::run()), None);
     }
 }

@@ -50,7 +50,12 @@ pub enum Runs {
         #[arg(value_name = "RUN", value_parser = parse::run_id)]
         run: String,
         /// Which member's log
-        #[arg(long = "node-rank", alias = "member", value_name = "RANK", default_value_t = 0)]
+        #[arg(
+            long = "node-rank",
+            alias = "member",
+            value_name = "RANK",
+            default_value_t = 0
+        )]
         member: u32,
     },
     /// Cancel runs; more than one needs --yes or a confirmation
@@ -101,8 +106,8 @@ pub enum Runs {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Runs) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Runs) -> Outcome {
+    match command {
         Runs::List(args) => list(client, printer, args).await,
         Runs::Show { run } => show(client, printer, &run).await,
         Runs::Logs(args) => logs::run(client, printer, args).await,
@@ -112,7 +117,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: Runs) -> Outcome {
         Runs::Explain { run } => explain(client, printer, &run).await,
         Runs::Stacks { run } => stacks::run(client, printer, &run).await,
         Runs::DownloadCode(args) => download_code::run(client, printer, args).await,
-        Runs::Decisions { run } => decisions::of_run(client, printer, &run).await,
+        Runs::Decisions { run } => decisions::list_for_run(client, printer, &run).await,
         Runs::Compare { runs } => match runs.as_slice() {
             [one] if !is_array(one) => {
                 Err(Failure::usage(format!("{one} alone cannot be compared"))

@@ -2,7 +2,7 @@
 
 use super::submit;
 use super::submit::args::RunArgs;
-use super::submit::command::Resolved;
+use super::submit::command::ResolvedCommand;
 use clap::Args;
 use cli_client::{Client, parse};
 use cli_output::failure::{Failure, Outcome, exit};
@@ -27,7 +27,7 @@ Flags that are not given keep the values of the original run.";
 
 /// `platform rerun`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, mut_args = for_rerun)]
+#[command(after_help = EXAMPLES, mut_args = adapt_run_arg)]
 pub struct Rerun {
     /// Run to repeat: run-17, or 17
     #[arg(value_name = "RUN", value_parser = parse::run_id)]
@@ -36,8 +36,8 @@ pub struct Rerun {
     flags: RunArgs,
 }
 
-fn for_rerun(arg: clap::Arg) -> clap::Arg {
-    let is_of_code = matches!(
+fn adapt_run_arg(arg: clap::Arg) -> clap::Arg {
+    let affects_code = matches!(
         arg.get_help_heading(),
         Some("Folder" | "Many at once" | "Pipeline")
     );
@@ -48,7 +48,7 @@ fn for_rerun(arg: clap::Arg) -> clap::Arg {
             .value_name("ARGS")
             .help("Arguments to append to the command"),
         "dev" | "requirements" | "no_requirements" => arg.hide(true),
-        _ => arg.hide(is_of_code),
+        _ => arg.hide(affects_code),
     }
 }
 
@@ -72,7 +72,7 @@ pub async fn run(client: &Client, printer: &Printer, Rerun { run: id, flags }: R
     }
     let original: RunView = client.get(&format!("/v1/runs/{id}")).await?;
     let (dry_run, detach) = (flags.dry_run, flags.detach);
-    let mut spec = repeated(original, flags)?;
+    let mut spec = rerun_spec(original, flags)?;
     let warning = pin_packages(client, &id, &mut spec).await?;
     let mut request = SubmitRequest {
         spec,
@@ -94,7 +94,7 @@ pub async fn run(client: &Client, printer: &Printer, Rerun { run: id, flags }: R
     request.dry_run = false;
     let submitted = client.post("/v1/runs", &request).await?;
     match detach {
-        true => submit::leave(printer, &submitted),
+        true => submit::print_detached(printer, &submitted),
         false => submit::watch(client, printer, submitted, None).await,
     }
 }
@@ -130,7 +130,7 @@ async fn pin_packages(
 }
 
 /// The original's spec, with the flags that were given.
-fn repeated(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
+fn rerun_spec(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
     let (id, mut spec) = (original.id, original.spec);
     let module = spec
         .command
@@ -189,10 +189,10 @@ fn repeated(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
     spec.nodes = flags.nodes.unwrap_or(spec.nodes);
     spec.retries = flags.retries.unwrap_or(spec.retries);
     // All others are found by comparison, so that a new flag of `platform run` works here too.
-    let of = |flags: RunArgs| {
+    let spec_json = |flags: RunArgs| {
         json!(flags.spec(
             Path::new(""),
-            &Resolved {
+            &ResolvedCommand {
                 command: Vec::new(),
                 script: None
             },
@@ -200,7 +200,11 @@ fn repeated(original: RunView, flags: RunArgs) -> Result<RunSpec, Failure> {
         ))
     };
     let mut merged = json!(spec);
-    overlay(&mut merged, of(flags), &of(RunArgs::default()));
+    overlay(
+        &mut merged,
+        spec_json(flags),
+        &spec_json(RunArgs::default()),
+    );
     serde_json::from_value(merged)
         .map_err(|error| Failure::error(format!("cannot apply the flags to {id}: {error}")))
 }

@@ -8,23 +8,23 @@ use serde::Serialize;
 
 /// A run as the scheduler knows it and as tracking does; either may be missing, not both.
 #[derive(Debug, Serialize)]
-pub(crate) struct Known {
+pub(crate) struct RunDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) run: Option<RunView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tracked: Option<TrackedRun>,
 }
 
-pub(crate) async fn known(client: &Client, run: &str) -> Result<Known, Failure> {
+pub(crate) async fn fetch_run(client: &Client, run: &str) -> Result<RunDetails, Failure> {
     // A short timeout for tracking, so that runs are shown while its database is down.
-    let hurried = client.with_patience(std::time::Duration::from_millis(300));
+    let short_timeout_client = client.with_retry_timeout(std::time::Duration::from_millis(300));
     let (view_path, tracked_path) = (format!("/v1/runs/{run}"), format!("/v1/tracking/{run}"));
     let (view, tracked) = futures::join!(
         client.get::<RunView>(&view_path),
-        hurried.get::<TrackedRun>(&tracked_path)
+        short_timeout_client.get::<TrackedRun>(&tracked_path)
     );
     match (view, tracked) {
-        (Ok(view), tracked) => Ok(Known {
+        (Ok(view), tracked) => Ok(RunDetails {
             run: Some(view),
             tracked: tracked.ok(),
         }),
@@ -35,7 +35,7 @@ pub(crate) async fn known(client: &Client, run: &str) -> Result<Known, Failure> 
                 // Tracking is the only source for it, so ask again with the usual timeout.
                 Err(_) => client.get(&tracked_path).await.map_err(|_| failure)?,
             };
-            Ok(Known {
+            Ok(RunDetails {
                 run: None,
                 tracked: Some(tracked),
             })
@@ -49,11 +49,11 @@ pub(crate) async fn show(client: &Client, printer: &Printer, run: &str) -> Outco
         let array: ArrayView = client.get(&run_path(run)).await?;
         return printer.finish(&array, |paint| cli_views::array(&array, paint));
     }
-    let known = known(client, run).await?;
-    printer.finish(&known, |paint| {
+    let details = fetch_run(client, run).await?;
+    printer.finish(&details, |paint| {
         cli_views::run(
-            known.run.as_ref(),
-            known.tracked.as_ref(),
+            details.run.as_ref(),
+            details.tracked.as_ref(),
             amounts::now_us(),
             paint,
         )

@@ -31,17 +31,17 @@ struct NodeStacks {
 
 /// Prints the stacks of all nodes that respond, and fails if one does not.
 pub async fn run(client: &Client, printer: &Printer, run: &str) -> Outcome {
-    let attempt = exec::check_runs(client, run).await?.attempts.pop();
-    let members = (0..).zip(attempt.into_iter().flat_map(|attempt| attempt.members));
-    let requests = members
-        .filter(|(_, at)| at.state == "running")
-        .map(|(member, at)| async move {
-            let output = exec::output_of(client, run, member, &COLLECTOR).await;
+    let attempt = exec::require_running(client, run).await?.attempts.pop();
+    let ranks = (0..).zip(attempt.into_iter().flat_map(|attempt| attempt.members));
+    let requests = ranks
+        .filter(|(_, placement)| placement.state == "running")
+        .map(|(member, placement)| async move {
+            let output = exec::capture_output(client, run, member, &COLLECTOR).await;
             let parse = |output: Vec<u8>| {
                 serde_json::from_slice(&output)
                     .map_err(|error| Failure::error(format!("cannot read the stacks: {error}")))
             };
-            (member, at.node, output.and_then(parse))
+            (member, placement.node, output.and_then(parse))
         });
     let mut responses = futures::stream::iter(requests).buffered(PARALLEL_NODES);
     let mut nodes = Vec::new();
@@ -61,7 +61,7 @@ pub async fn run(client: &Client, printer: &Printer, run: &str) -> Outcome {
     printer.result(&nodes, |paint| {
         nodes
             .iter()
-            .map(|node| text(node, paint))
+            .map(|node| format_stacks(node, paint))
             .collect::<Vec<_>>()
             .join("\n")
     })?;
@@ -72,7 +72,7 @@ pub async fn run(client: &Client, printer: &Printer, run: &str) -> Outcome {
     })
 }
 
-fn text(stacks: &NodeStacks, paint: Paint) -> String {
+fn format_stacks(stacks: &NodeStacks, paint: Paint) -> String {
     let node = plain(&stacks.node);
     if stacks.processes.is_empty() {
         return format!(

@@ -1,6 +1,6 @@
 //! `platform runs wait`.
 
-use super::attach::{RECONNECT, client_code, client_exit, watch, watch_array};
+use super::attach::{RECONNECT_TIMEOUT, client_code, client_exit, watch, watch_array};
 use cli_client::{Client, is_array, run_path};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
@@ -20,14 +20,14 @@ pub async fn wait(
     for run in runs {
         client.get::<serde_json::Value>(&run_path(run)).await?;
     }
-    let patient = client.with_patience(RECONNECT);
+    let retrying_client = client.with_retry_timeout(RECONNECT_TIMEOUT);
     let ended = futures::future::try_join_all(runs.iter().map(|run| {
-        let patient = patient.clone();
+        let retrying_client = retrying_client.clone();
         async move {
             Ok::<_, Failure>(if is_array(run) {
-                Ended::Array(Box::new(watch_array(&patient, run, |_| {}).await?))
+                WaitResult::Array(Box::new(watch_array(&retrying_client, run, |_| {}).await?))
             } else {
-                Ended::Run(Box::new(watch(&patient, run, true, |_| {}).await?))
+                WaitResult::Run(Box::new(watch(&retrying_client, run, true, |_| {}).await?))
             })
         }
     }));
@@ -45,20 +45,20 @@ pub async fn wait(
     };
     let mut code = exit::DONE;
     for ended in &ended {
-        let (line, its_code) = match ended {
-            Ended::Run(run) => {
-                let why = run
+        let (line, run_code) = match ended {
+            WaitResult::Run(run) => {
+                let reason = run
                     .detail
                     .as_deref()
-                    .map(|why| format!(": {why}"))
+                    .map(|reason| format!(": {reason}"))
                     .unwrap_or_default();
                 let state = printer.out.state(&run.state);
                 if !run.unsent.is_empty() {
                     printer.note(&cli_views::unsent(run));
                 }
-                (format!("{} {state}{why}", run.id), client_exit(run))
+                (format!("{} {state}{reason}", run.id), client_exit(run))
             }
-            Ended::Array(array) => {
+            WaitResult::Array(array) => {
                 let state = printer.out.state(&array.state);
                 let progress = cli_views::array_progress(array);
                 let line = format!("{} {state}: {progress}", array.id);
@@ -71,7 +71,7 @@ pub async fn wait(
             printer.text(&line);
         }
         if code == exit::DONE {
-            code = its_code;
+            code = run_code;
         }
     }
     Ok(code)
@@ -80,7 +80,7 @@ pub async fn wait(
 /// What has ended.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Ended {
+enum WaitResult {
     Run(Box<RunView>),
     Array(Box<ArrayView>),
 }

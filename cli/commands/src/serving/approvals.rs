@@ -39,13 +39,15 @@ pub enum Approvals {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Approvals) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, subcommand: Approvals) -> Outcome {
+    match subcommand {
         Approvals::List => list(client, printer).await,
         Approvals::Show { release } => show(client, printer, release).await,
-        Approvals::Approve { release, reason } => say(client, printer, release, true, reason).await,
+        Approvals::Approve { release, reason } => {
+            decide(client, printer, release, true, reason).await
+        }
         Approvals::Deny { release, reason } => {
-            say(client, printer, release, false, Some(reason)).await
+            decide(client, printer, release, false, Some(reason)).await
         }
     }
 }
@@ -62,7 +64,7 @@ async fn find(client: &Client, name: &str, version: u64) -> Result<ApprovalView,
     let found = list
         .approvals
         .into_iter()
-        .find(|one| one.model == name && one.version == version);
+        .find(|approval| approval.model == name && approval.version == version);
     found.ok_or_else(|| {
         Failure::not_found(format!("{name} v{version} needs nobody's approval"))
             .hint("see what does with: platform approvals list")
@@ -81,7 +83,7 @@ async fn show(client: &Client, printer: &Printer, (name, version): (String, u64)
     })
 }
 
-async fn say(
+async fn decide(
     client: &Client,
     printer: &Printer,
     (name, version): (String, u64),

@@ -86,7 +86,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Deploy) -> Outcome {
             let folder = Path::new(".");
             let name = templates::project(folder)?.project_name;
             // A model that was trained on this machine has no run whose tags would do.
-            tags.extend(project_file::complete(RunArgs::default(), folder)?.tags);
+            tags.extend(project_file::apply_defaults(RunArgs::default(), folder)?.tags);
             name
         }
     };
@@ -107,10 +107,10 @@ pub async fn run(client: &Client, printer: &Printer, args: Deploy) -> Outcome {
 }
 
 /// The clock of the stage under way moves so often.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Longest time to wait for the last records of an ended run. A run that was killed has none.
-const FOUND_WITHIN: Duration = Duration::from_secs(3);
+const FINAL_RECORDS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks for a release, and unless told otherwise stays until nothing more happens to it by itself.
 pub async fn deploy(
@@ -137,7 +137,7 @@ pub async fn deploy(
     let version = match request.version {
         Some(version) => version,
         // The newest of those that were asked for just now.
-        None => newest(&deployment).map_or(0, |release| release.version),
+        None => newest_release(&deployment).map_or(0, |release| release.version),
     };
     if !printer.json
         && let Ok(model) = client
@@ -148,11 +148,11 @@ pub async fn deploy(
         printer.text(&kind);
     }
     let settled = follow(client, printer, &name, version).await?;
-    let found = match of_version(&settled, version) {
-        Some(release) if release.state == "failed" => what_was_found(client, release).await,
+    let validation_error = match find_release(&settled, version) {
+        Some(release) if release.state == "failed" => fetch_validation_error(client, release).await,
         _ => None,
     };
-    finish(printer, &settled, version, found)
+    finish(printer, &settled, version, validation_error)
 }
 
 /// The guardrails' warnings, which only a dry run returns. Errors are left to the real request.
@@ -167,39 +167,39 @@ async fn warnings(client: &Client, request: &DeploymentRequest) -> Option<String
 }
 
 /// What the run that tried a release found wrong, in its own words.
-async fn what_was_found(client: &Client, release: &ReleaseView) -> Option<String> {
+async fn fetch_validation_error(client: &Client, release: &ReleaseView) -> Option<String> {
     let last = release.steps.iter().rev().nth(1)?;
     let run = release
         .validation
         .as_ref()
         .filter(|_| last.state == "validating")?;
-    recorded(client, run).await?.error
+    wait_for_records(client, run).await?.error
 }
 
 /// Everything that an ended run recorded. The node sends the last of it a moment after the run's end.
-async fn recorded(client: &Client, run: &str) -> Option<TrackedRun> {
-    let asked = async {
+async fn wait_for_records(client: &Client, run: &str) -> Option<TrackedRun> {
+    let poll = async {
         loop {
             let tracked = client
                 .get::<TrackedRun>(&format!("/v1/tracking/{run}"))
                 .await;
             match tracked {
                 Ok(run) if run.ended_us.is_some() => return run,
-                _ => tokio::time::sleep(TICK).await,
+                _ => tokio::time::sleep(TICK_INTERVAL).await,
             }
         }
     };
-    tokio::time::timeout(FOUND_WITHIN, asked).await.ok()
+    tokio::time::timeout(FINAL_RECORDS_TIMEOUT, poll).await.ok()
 }
 
-fn newest(deployment: &DeploymentView) -> Option<&ReleaseView> {
+fn newest_release(deployment: &DeploymentView) -> Option<&ReleaseView> {
     deployment
         .releases
         .iter()
         .max_by_key(|release| release.requested_us)
 }
 
-fn of_version(deployment: &DeploymentView, version: u64) -> Option<&ReleaseView> {
+fn find_release(deployment: &DeploymentView, version: u64) -> Option<&ReleaseView> {
     deployment
         .releases
         .iter()
@@ -213,99 +213,99 @@ async fn follow(
     version: u64,
 ) -> Result<DeploymentView, Failure> {
     // Few and small: a release changes some ten times.
-    let (seen, mut views) = mpsc::unbounded_channel();
-    let (watcher, watched) = (client.clone(), format!("{}/watch", path(name)));
+    let (sender, mut views) = mpsc::unbounded_channel();
+    let (watcher, watch_path) = (client.clone(), format!("{}/watch", path(name)));
     let watching = async move {
-        watch_until(&watcher, &watched, |deployment: &DeploymentView| {
-            let is_last = of_version(deployment, version).is_none_or(|release| release.settled);
+        watch_until(&watcher, &watch_path, |deployment: &DeploymentView| {
+            let is_last = find_release(deployment, version).is_none_or(|release| release.settled);
             // The reader ends with this one.
-            let _ = seen.send(deployment.clone());
+            let _ = sender.send(deployment.clone());
             is_last
         })
         .await
     };
     tokio::pin!(watching);
-    let mut shown = Shown::new(printer);
-    let mut ticks = tokio::time::interval(TICK);
+    let mut progress = ReleaseProgress::new(printer);
+    let mut ticks = tokio::time::interval(TICK_INTERVAL);
     loop {
         tokio::select! {
             settled = &mut watching => {
                 let settled = settled?;
                 while let Ok(deployment) = views.try_recv() {
-                    shown.see(client, &deployment, version).await?;
+                    progress.update(client, &deployment, version).await?;
                 }
-                shown.close();
+                progress.close();
                 return Ok(settled);
             }
-            Some(deployment) = views.recv() => shown.see(client, &deployment, version).await?,
-            _ = ticks.tick() => shown.tick(),
+            Some(deployment) = views.recv() => progress.update(client, &deployment, version).await?,
+            _ = ticks.tick() => progress.tick(),
         }
     }
 }
 
 /// Without a terminal a stage that takes long is told of so often, though nothing has changed.
-const TELL_EVERY_US: u64 = 30_000_000;
+const STATUS_INTERVAL_US: u64 = 30_000_000;
 
 /// What was last said of the stage under way, and when.
 #[derive(Default)]
-struct Told(Option<(String, u64)>);
+struct StatusThrottle(Option<(String, u64)>);
 
-impl Told {
+impl StatusThrottle {
     /// Whether this is to be said now. The clock of a stage alone is no news.
-    fn is_news(&mut self, what: &str, now_us: u64) -> bool {
-        let is_known = self.0.as_ref().is_some_and(|(before, at_us)| {
-            before == what && now_us.saturating_sub(*at_us) < TELL_EVERY_US
+    fn should_print(&mut self, status: &str, now_us: u64) -> bool {
+        let is_repeat = self.0.as_ref().is_some_and(|(previous, at_us)| {
+            previous == status && now_us.saturating_sub(*at_us) < STATUS_INTERVAL_US
         });
-        if !is_known {
-            self.0 = Some((what.to_owned(), now_us));
+        if !is_repeat {
+            self.0 = Some((status.to_owned(), now_us));
         }
-        !is_known
+        !is_repeat
     }
 }
 
 /// What stands on the terminal, or is written where there is none.
-struct Shown<'a> {
+struct ReleaseProgress<'a> {
     printer: &'a Printer,
     bar: Option<ProgressBar>,
     release: Option<ReleaseView>,
     /// Metrics of the validation run, fetched once it has succeeded.
-    measured: BTreeMap<String, MetricLatest>,
-    has_measured: bool,
+    metrics: BTreeMap<String, MetricLatest>,
+    has_metrics: bool,
     printed: usize,
-    told: Told,
+    throttle: StatusThrottle,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> ReleaseProgress<'a> {
     fn new(printer: &'a Printer) -> Self {
         Self {
             printer,
             bar: printer.live.then(|| printer.bar(0, "{spinner} {wide_msg}")),
             release: None,
-            measured: BTreeMap::new(),
-            has_measured: false,
+            metrics: BTreeMap::new(),
+            has_metrics: false,
             printed: 0,
-            told: Told::default(),
+            throttle: StatusThrottle::default(),
         }
     }
 
-    async fn see(
+    async fn update(
         &mut self,
         client: &Client,
         deployment: &DeploymentView,
         version: u64,
     ) -> Result<(), Failure> {
-        let Some(release) = of_version(deployment, version) else {
+        let Some(release) = find_release(deployment, version) else {
             return Ok(());
         };
         if self.printer.json {
             return self.printer.event(deployment);
         }
-        if !self.has_measured
+        if !self.has_metrics
             && let Some(run) = &release.validation
             && release.steps.iter().any(|step| step.state == "starting")
         {
-            self.has_measured = true;
-            self.measured = recorded(client, run)
+            self.has_metrics = true;
+            self.metrics = wait_for_records(client, run)
                 .await
                 .map(|run| run.metrics)
                 .unwrap_or_default();
@@ -318,28 +318,28 @@ impl<'a> Shown<'a> {
     fn tick(&mut self) {
         let Some(release) = &self.release else { return };
         let now_us = amounts::now_us();
-        let stages = cli_views::stages(release, &self.measured, now_us);
-        let over = stages.iter().take_while(|stage| stage.is_over).count();
-        for stage in stages.iter().take(over).skip(self.printed) {
+        let stages = cli_views::stages(release, &self.metrics, now_us);
+        let completed = stages.iter().take_while(|stage| stage.is_finished).count();
+        for stage in stages.iter().take(completed).skip(self.printed) {
             let line = cli_views::stage_line(stage);
             match &self.bar {
                 Some(bar) => bar.suspend(|| self.printer.text(&line)),
                 None => self.printer.text(&line),
             }
         }
-        self.printed = self.printed.max(over);
-        let stage = stages.get(over);
-        let under_way = stage.map(cli_views::stage_line).unwrap_or_default();
-        let under_way = under_way.trim_end();
+        self.printed = self.printed.max(completed);
+        let stage = stages.get(completed);
+        let current_line = stage.map(cli_views::stage_line).unwrap_or_default();
+        let current_line = current_line.trim_end();
         match (&self.bar, stage) {
             (Some(bar), _) => {
-                bar.set_message(under_way.to_owned());
+                bar.set_message(current_line.to_owned());
                 bar.tick();
             }
             (None, Some(stage)) => {
-                let what = format!("{} {}", stage.title, stage.words);
-                if self.told.is_news(&what, now_us) {
-                    self.printer.note(under_way);
+                let status = format!("{} {}", stage.title, stage.message);
+                if self.throttle.should_print(&status, now_us) {
+                    self.printer.note(current_line);
                 }
             }
             (None, None) => {}
@@ -358,9 +358,9 @@ fn finish(
     printer: &Printer,
     deployment: &DeploymentView,
     version: u64,
-    found: Option<String>,
+    validation_error: Option<String>,
 ) -> Outcome {
-    let Some(release) = of_version(deployment, version) else {
+    let Some(release) = find_release(deployment, version) else {
         return Err(Failure::error(format!(
             "{} v{version} was deployed anew meanwhile",
             deployment.model
@@ -370,11 +370,11 @@ fn finish(
     match release.state.as_str() {
         "failed" => {
             let detail = || release.detail.clone();
-            let why = found
+            let reason = validation_error
                 .or_else(detail)
                 .unwrap_or_else(|| "it failed".to_owned());
             Err(
-                Failure::error(format!("{name} v{version} is not served: {why}")).hint(format!(
+                Failure::error(format!("{name} v{version} is not served: {reason}")).hint(format!(
                     "all that it wrote: platform deployments logs {name} --version {version}"
                 )),
             )
@@ -388,7 +388,7 @@ fn finish(
         "awaiting-approval" => {
             printer.note(&format!(
                 "a second person has to agree: {}\nthey do with: platform approvals approve {name}/v{version}",
-                release.approval.iter().flat_map(|one| &one.needed_for).cloned().collect::<Vec<_>>().join("; ")
+                release.approval.iter().flat_map(|approval| &approval.needed_for).cloned().collect::<Vec<_>>().join("; ")
             ));
             Ok(exit::DONE)
         }
@@ -405,18 +405,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_terminal_a_stage_is_told_of_when_it_changes_and_every_so_often() {
-        let mut told = Told::default();
-        let said: Vec<bool> = [
+    fn prints_status_on_change_and_at_intervals() {
+        let mut throttle = StatusThrottle::default();
+        let printed: Vec<bool> = [
             ("validating", 0),
-            ("validating", TELL_EVERY_US - 1),
-            ("validating waits for a GPU", TELL_EVERY_US),
-            ("validating waits for a GPU", TELL_EVERY_US + 1),
-            ("validating waits for a GPU", TELL_EVERY_US * 2),
+            ("validating", STATUS_INTERVAL_US - 1),
+            ("validating waits for a GPU", STATUS_INTERVAL_US),
+            ("validating waits for a GPU", STATUS_INTERVAL_US + 1),
+            ("validating waits for a GPU", STATUS_INTERVAL_US * 2),
         ]
         .into_iter()
-        .map(|(what, now_us)| told.is_news(what, now_us))
+        .map(|(status, now_us)| throttle.should_print(status, now_us))
         .collect();
-        assert_eq!(said, [true, false, true, false, true]);
+        assert_eq!(printed, [true, false, true, false, true]);
     }
 }

@@ -1,6 +1,6 @@
 //! `platform deployments`: what is served, and changing it.
 
-use super::release::{chosen, path};
+use super::release::{path, select_release};
 use super::{deploy, drift};
 use crate::runs::logs::{self, Logs};
 use clap::{Args, Subcommand};
@@ -8,7 +8,8 @@ use cli_client::{Client, time_zone};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use platform_proto::http::{
-    DeploymentChange, DeploymentList, DeploymentRequest, DeploymentView, FromBooks, TrafficHistory,
+    DeploymentChange, DeploymentList, DeploymentRequest, DeploymentView, ReportWithGaps,
+    TrafficHistory,
 };
 use std::path::PathBuf;
 
@@ -75,7 +76,7 @@ stability index: steady below 0.1, moved from 0.25 on. The exit code is 0 whatev
     Scale {
         /// Which release, and why.
         #[command(flatten)]
-        change: Change,
+        change: ReleaseChangeArgs,
         /// So many
         #[arg(long, value_name = "N")]
         replicas: u32,
@@ -115,25 +116,25 @@ Examples:
     Rollback {
         /// Which release, and why.
         #[command(flatten)]
-        change: Change,
+        change: ReleaseChangeArgs,
     },
     /// Pause a rollout
     Pause {
         /// Which release, and why.
         #[command(flatten)]
-        change: Change,
+        change: ReleaseChangeArgs,
     },
     /// Resume a paused rollout
     Resume {
         /// Which release, and why.
         #[command(flatten)]
-        change: Change,
+        change: ReleaseChangeArgs,
     },
     /// Stop serving a model or one of its versions
     Stop {
         /// Which release, and why.
         #[command(flatten)]
-        change: Change,
+        change: ReleaseChangeArgs,
         /// Do not ask
         #[arg(long, short)]
         yes: bool,
@@ -142,7 +143,7 @@ Examples:
 
 /// One release of a model, and why something is done to it.
 #[derive(Debug, Args)]
-pub struct Change {
+pub struct ReleaseChangeArgs {
     /// Model
     #[arg(value_name = "NAME")]
     pub name: String,
@@ -157,7 +158,7 @@ pub struct Change {
     pub dry_run: bool,
 }
 
-impl Change {
+impl ReleaseChangeArgs {
     fn request(self) -> (String, DeploymentChange) {
         let request = DeploymentChange {
             version: self.version,
@@ -170,8 +171,8 @@ impl Change {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Deployments) -> Outcome {
-    let (verb, (name, request)) = match verb {
+pub async fn run(client: &Client, printer: &Printer, action: Deployments) -> Outcome {
+    let (action, (name, request)) = match action {
         Deployments::List => return list(client, printer).await,
         Deployments::Show { name } => return show(client, printer, &name).await,
         Deployments::Logs { name, version } => {
@@ -220,7 +221,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: Deployments) -> Outco
         Deployments::Pause { change } => ("pause", change.request()),
         Deployments::Resume { change } => ("resume", change.request()),
     };
-    change(client, printer, &name, verb, request).await
+    change(client, printer, &name, action, request).await
 }
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
@@ -250,13 +251,13 @@ async fn traffic(
     at: Option<&str>,
 ) -> Outcome {
     let now_us = amounts::now_us();
-    let since_us = time_zone::moment_us(client, at.unwrap_or(since), now_us).await?;
+    let since_us = time_zone::timestamp_us(client, at.unwrap_or(since), now_us).await?;
     let until_us = if at.is_some() { since_us } else { now_us };
-    let asked = format!(
+    let route = format!(
         "{}/traffic?since_us={since_us}&until_us={until_us}",
         path(name)
     );
-    let history: FromBooks<TrafficHistory> = client.get(&asked).await?;
+    let history: ReportWithGaps<TrafficHistory> = client.get(&route).await?;
     printer.report(&history, |paint| cli_views::traffic(&history.report, paint))?;
     Ok(exit::DONE)
 }
@@ -269,7 +270,7 @@ async fn show_logs(
     version: Option<u64>,
 ) -> Outcome {
     let deployment: DeploymentView = client.get(&path(name)).await?;
-    let release = chosen(&deployment, version)?;
+    let release = select_release(&deployment, version)?;
     let runs = if release.runs.is_empty() {
         release.validation.iter().cloned().collect()
     } else {
@@ -283,11 +284,11 @@ async fn show_logs(
     }
     for run in runs {
         printer.note(&run);
-        let wanted = Logs {
+        let log_args = Logs {
             run,
             ..Logs::default()
         };
-        logs::print(client, printer, &wanted).await?;
+        logs::print(client, printer, &log_args).await?;
     }
     Ok(exit::DONE)
 }
@@ -296,12 +297,12 @@ async fn change(
     client: &Client,
     printer: &Printer,
     name: &str,
-    verb: &str,
+    action: &str,
     change: DeploymentChange,
 ) -> Outcome {
     let dry_run = change.dry_run;
-    let to = format!("{}/{verb}", path(name));
-    let deployment: DeploymentView = client.post(&to, &change).await?;
+    let route = format!("{}/{action}", path(name));
+    let deployment: DeploymentView = client.post(&route, &change).await?;
     printer.result(&deployment, |paint| {
         cli_views::deployment(&deployment, amounts::now_us(), paint)
     })?;
@@ -312,16 +313,16 @@ async fn change(
 }
 
 /// Asks for confirmation first: people may be using the model.
-async fn stop(client: &Client, printer: &Printer, asked: Change, yes: bool) -> Outcome {
-    let (name, request) = asked.request();
+async fn stop(client: &Client, printer: &Printer, args: ReleaseChangeArgs, yes: bool) -> Outcome {
+    let (name, request) = args.request();
     if !request.dry_run && !yes {
         let deployment: DeploymentView = client.get(&path(&name)).await?;
-        let what = match (request.version, deployment.production) {
+        let target = match (request.version, deployment.production) {
             (Some(version), _) => format!("{name} v{version}"),
             (None, Some(production)) => format!("{name}, with v{production} in production"),
             (None, None) => name.clone(),
         };
-        printer.confirm(&format!("stop serving {what}?"))?;
+        printer.confirm(&format!("stop serving {target}?"))?;
     }
     change(client, printer, &name, "stop", request).await
 }
@@ -329,16 +330,16 @@ async fn stop(client: &Client, printer: &Printer, asked: Change, yes: bool) -> O
 async fn promote(client: &Client, printer: &Printer, name: &str, version: Option<u64>) -> Outcome {
     let deployment: DeploymentView = client.get(&path(name)).await?;
     let staged = deployment.releases.iter().find(|release| {
-        release.state == "staged" && version.is_none_or(|one| one == release.version)
+        release.state == "staged" && version.is_none_or(|requested| requested == release.version)
     });
     let Some(staged) = staged else {
-        let named = version
+        let version_suffix = version
             .map(|version| format!(" v{version}"))
             .unwrap_or_default();
         return Err(
-            Failure::not_found(format!("nothing of {name}{named} is staged")).hint(format!(
-                "deploy it with: platform deploy {name} --production"
-            )),
+            Failure::not_found(format!("nothing of {name}{version_suffix} is staged")).hint(
+                format!("deploy it with: platform deploy {name} --production"),
+            ),
         );
     };
     let request = DeploymentRequest {

@@ -1,7 +1,7 @@
 //! `platform deployments drift`: which columns of what a model is asked have moved away from its training.
 //! Each replica measures what reaches it; the largest figure of a column counts.
 
-use super::release::{chosen, path};
+use super::release::{path, select_release};
 use cli_client::Client;
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
@@ -12,12 +12,12 @@ use std::path::Path;
 
 /// From here on a column is worth a look, and from there on it has moved: N. Siddiqi, Credit Risk
 /// Scorecards (2006).
-const WATCH: f64 = 0.1;
-const MOVED: f64 = 0.25;
+const PSI_WATCH_THRESHOLD: f64 = 0.1;
+const PSI_DRIFT_THRESHOLD: f64 = 0.25;
 
 /// As `drift_monitor.py` of the SDK names its metrics.
-const INDEX: &str = "drift/psi/";
-const TESTS: [&str; 4] = [
+const PSI_METRIC_PREFIX: &str = "drift/psi/";
+const STATISTICAL_TESTS: [&str; 4] = [
     "kolmogorov_smirnov",
     "chi_squared",
     "wasserstein",
@@ -33,7 +33,7 @@ pub async fn show(
     page: Option<&Path>,
 ) -> Outcome {
     let deployment: DeploymentView = client.get(&path(name)).await?;
-    let release = chosen(&deployment, version)?;
+    let release = select_release(&deployment, version)?;
     let mut replicas = Vec::new();
     for run in &release.runs {
         match client
@@ -49,7 +49,7 @@ pub async fn show(
     let drift = Drift {
         model: deployment.model.clone(),
         version: release.version,
-        columns: merged(&replicas),
+        columns: merge_replicas(&replicas),
     };
     if let Some(page) = page {
         std::fs::write(page, cli_views::drift_page(&drift)).map_err(|error| {
@@ -62,26 +62,26 @@ pub async fn show(
 }
 
 /// Of each column the largest index that a replica found, with the test of the same moment.
-fn merged(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<ColumnDrift> {
+fn merge_replicas(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<ColumnDrift> {
     let mut columns: BTreeMap<&str, ColumnDrift> = BTreeMap::new();
     for (run, metrics) in replicas {
         for (key, index) in metrics {
-            let Some(column) = key.strip_prefix(INDEX) else {
+            let Some(column) = key.strip_prefix(PSI_METRIC_PREFIX) else {
                 continue;
             };
-            let known = columns.get(column);
-            if known.is_some_and(|known| known.psi.total_cmp(&index.value).is_ge()) {
+            let existing = columns.get(column);
+            if existing.is_some_and(|existing| existing.psi.total_cmp(&index.value).is_ge()) {
                 continue;
             }
-            let test = TESTS.into_iter().find_map(|test| {
-                let figure = metrics.get(&format!("drift/{test}/{column}"))?;
-                (figure.step == index.step).then_some((test, figure.value))
+            let test = STATISTICAL_TESTS.into_iter().find_map(|test| {
+                let statistic = metrics.get(&format!("drift/{test}/{column}"))?;
+                (statistic.step == index.step).then_some((test, statistic.value))
             });
-            let found = ColumnDrift {
+            let column_drift = ColumnDrift {
                 column: column.to_owned(),
                 psi: index.value,
                 test: test.map(|(test, _)| test),
-                figure: test.map(|(_, figure)| figure),
+                figure: test.map(|(_, statistic)| statistic),
                 verdict: verdict(index.value),
                 run: run.clone(),
                 // Its steps are seconds.
@@ -89,7 +89,7 @@ fn merged(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<ColumnDr
                     .unwrap_or(0)
                     .saturating_mul(1_000_000),
             };
-            columns.insert(column, found);
+            columns.insert(column, column_drift);
         }
     }
     let mut columns: Vec<ColumnDrift> = columns.into_values().collect();
@@ -98,9 +98,9 @@ fn merged(replicas: &[(String, BTreeMap<String, MetricLatest>)]) -> Vec<ColumnDr
 }
 
 fn verdict(index: f64) -> &'static str {
-    if index < WATCH {
+    if index < PSI_WATCH_THRESHOLD {
         "steady"
-    } else if index < MOVED {
+    } else if index < PSI_DRIFT_THRESHOLD {
         "watch"
     } else {
         "moved"
@@ -127,7 +127,7 @@ mod tests {
         (run.to_owned(), metrics.collect())
     }
 
-    fn found() -> Drift {
+    fn sample_drift() -> Drift {
         let replicas = [
             replica(
                 "run-7",
@@ -154,19 +154,19 @@ mod tests {
         Drift {
             model: "loans".to_owned(),
             version: 3,
-            columns: merged(&replicas),
+            columns: merge_replicas(&replicas),
         }
     }
 
     #[test]
     fn the_replica_where_a_column_has_moved_most_speaks_for_it() {
-        insta::assert_snapshot!(cli_views::drift(&found(), Paint::default()));
-        insta::assert_json_snapshot!(found());
+        insta::assert_snapshot!(cli_views::drift(&sample_drift(), Paint::default()));
+        insta::assert_json_snapshot!(sample_drift());
     }
 
     #[test]
     fn the_page_stands_alone_and_runs_nothing_that_a_column_is_named() {
-        let page = cli_views::drift_page(&found());
+        let page = cli_views::drift_page(&sample_drift());
         assert!(!page.contains("<script") && !page.contains("<b>") && !page.contains("http"));
         insta::assert_snapshot!(page);
     }
@@ -175,7 +175,7 @@ mod tests {
     fn without_figures_it_says_what_they_take() {
         let drift = Drift {
             columns: Vec::new(),
-            ..found()
+            ..sample_drift()
         };
         insta::assert_snapshot!(cli_views::drift(&drift, Paint::default()));
     }

@@ -32,7 +32,7 @@ pub struct Predict {
     pub name: String,
     /// Rows as JSON, or @FILE with JSON or CSV; `-` reads standard input [default: the example that the model was registered with]
     #[arg(value_name = "ROWS")]
-    pub rows: Option<Rows>,
+    pub rows: Option<RowSource>,
     /// CSV column to use, for a model whose inputs have no names; repeatable [default: all]
     #[arg(long, value_name = "NAME")]
     pub input_column: Vec<String>,
@@ -57,7 +57,7 @@ pub struct Label {
     pub name: String,
     /// JSON with `rows` and their `labels`, or @FILE with JSON or CSV; `-` reads standard input
     #[arg(value_name = "ROWS")]
-    pub rows: Rows,
+    pub rows: RowSource,
     /// CSV column with the true labels [default: `label`, or the only one that the model does not take]
     #[arg(long, value_name = "NAME")]
     pub label_column: Option<String>,
@@ -74,21 +74,21 @@ pub struct Label {
 
 /// Where the rows of a prediction come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Rows {
+pub enum RowSource {
     /// As typed.
-    Typed(String),
+    Inline(String),
     /// A file.
     File(PathBuf),
     /// Standard input.
-    Input,
+    Stdin,
 }
 
-impl From<&str> for Rows {
-    fn from(typed: &str) -> Self {
-        match (typed, typed.strip_prefix('@')) {
-            ("-", _) => Self::Input,
+impl From<&str> for RowSource {
+    fn from(argument: &str) -> Self {
+        match (argument, argument.strip_prefix('@')) {
+            ("-", _) => Self::Stdin,
             (_, Some(path)) => Self::File(PathBuf::from(path)),
-            (text, None) => Self::Typed(text.to_owned()),
+            (text, None) => Self::Inline(text.to_owned()),
         }
     }
 }
@@ -117,25 +117,25 @@ impl Body {
 /// Asks for predictions of these rows and prints the answer as it came.
 pub async fn predict(global: &Global, printer: &Printer, args: Predict) -> Outcome {
     let (route, body) = match args.rows {
-        Some(rows) => ("", read(rows)?),
+        Some(rows) => ("", read_rows(rows)?),
         None => ("/example", Body::Json(String::new())),
     };
     let route = with_query(route, &body.columns(args.input_column, None)?);
-    ask(global, printer, &args.name, args.version, &route, body).await
+    send_request(global, printer, &args.name, args.version, &route, body).await
 }
 
 /// Sends labelled rows, and prints the accuracy on them.
 pub async fn label(global: &Global, printer: &Printer, args: Label) -> Outcome {
-    let body = read(args.rows)?;
+    let body = read_rows(args.rows)?;
     let mut query = body.columns(args.input_column, args.label_column)?;
     for class in args.new_class {
         query.push(("new_class", Some(class)));
     }
     let route = with_query("/labels", &query);
-    ask(global, printer, &args.name, args.version, &route, body).await
+    send_request(global, printer, &args.name, args.version, &route, body).await
 }
 
-async fn ask(
+async fn send_request(
     global: &Global,
     printer: &Printer,
     name: &str,
@@ -175,31 +175,31 @@ async fn ask(
         Body::Json(text) => ("application/json", text),
         Body::Csv(text) => ("text/csv", text),
     };
-    let mut answer: serde_json::Value = gateway
+    let mut response: serde_json::Value = gateway
         .post_bytes(&path, content_type, text.into_bytes().into())
         .await?;
     if printer.json {
-        printer.document(&answer)?;
+        printer.document(&response)?;
     } else {
-        let notes = answer
+        let notes = response
             .as_object_mut()
             .and_then(|fields| fields.remove("notes"));
         let notes = notes.iter().filter_map(|notes| notes.as_array()).flatten();
         for note in notes.filter_map(|note| note.as_str()) {
             printer.note(note);
         }
-        printer.event(&answer)?;
+        printer.event(&response)?;
     }
     Ok(exit::DONE)
 }
 
 /// Why there is nobody to ask, and which version can be.
-fn not_served(name: &str, asked: Option<u64>, served: Option<u64>) -> Failure {
-    let what = asked.map_or_else(
+fn not_served(name: &str, requested: Option<u64>, served: Option<u64>) -> Failure {
+    let target = requested.map_or_else(
         || "in production".to_owned(),
         |version| format!("as v{version}"),
     );
-    Failure::not_found(format!("{name} is not served {what}")).hint(match served {
+    Failure::not_found(format!("{name} is not served {target}")).hint(match served {
         Some(version) => {
             format!("v{version} is: platform predict {name} --version {version} ROWS")
         }
@@ -207,17 +207,17 @@ fn not_served(name: &str, asked: Option<u64>, served: Option<u64>) -> Failure {
     })
 }
 
-fn read(rows: Rows) -> Result<Body, Failure> {
-    let is_named_csv = matches!(&rows, Rows::File(path)
-        if path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("csv")));
-    let (text, what) = match rows {
-        Rows::Typed(text) if Path::new(&text).is_file() => {
+fn read_rows(rows: RowSource) -> Result<Body, Failure> {
+    let is_named_csv = matches!(&rows, RowSource::File(path)
+        if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("csv")));
+    let (text, source) = match rows {
+        RowSource::Inline(text) if Path::new(&text).is_file() => {
             return Err(Failure::usage(format!("`{text}` is a file, not rows"))
                 .hint(format!("to send what is in it: @{text}")));
         }
-        Rows::Typed(text) => (text, "what was typed".to_owned()),
-        Rows::File(path) => (read_text(&path)?, path.display().to_string()),
-        Rows::Input => {
+        RowSource::Inline(text) => (text, "what was typed".to_owned()),
+        RowSource::File(path) => (read_text(&path)?, path.display().to_string()),
+        RowSource::Stdin => {
             let mut bytes = Vec::new();
             std::io::stdin()
                 .read_to_end(&mut bytes)
@@ -226,10 +226,10 @@ fn read(rows: Rows) -> Result<Body, Failure> {
             (text, "standard input".to_owned())
         }
     };
-    match document(&text) {
+    match to_json_document(&text) {
         Some(json) if !is_named_csv => Ok(Body::Json(json)),
         _ if is_named_csv || text.trim().contains(['\n', '\r']) => Ok(Body::Csv(text)),
-        _ => Err(Failure::usage(format!("{what} is not JSON, nor CSV with a header and rows"))
+        _ => Err(Failure::usage(format!("{source} is not JSON, nor CSV with a header and rows"))
             .allowed(r#"CSV, or rows as [{"age": 25}, ...], as one {"age": 25} a line, or as {"columns": {"age": [25, ...]}}"#)
             .hint("to send a file: @rows.csv or @rows.json")),
     }
@@ -237,7 +237,7 @@ fn read(rows: Rows) -> Result<Body, Failure> {
 
 /// The text as one JSON document, if it is any: rows may also come one a line. What is wrong within, the model's server
 /// says best.
-fn document(text: &str) -> Option<String> {
+fn to_json_document(text: &str) -> Option<String> {
     let text = text.trim();
     if !text.starts_with(['[', '{']) {
         return None;
@@ -258,8 +258,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_a_document_or_come_one_a_line() {
-        for (text, sent) in [
+    fn accepts_json_and_json_lines() {
+        for (text, expected) in [
             (" [[1, 2]]\n", Some("[[1, 2]]")),
             ("{\"a\": 1}\n", Some("{\"a\": 1}")),
             (
@@ -271,12 +271,12 @@ mod tests {
             ("a,b\n1,2\n", None),
             ("", None),
         ] {
-            assert_eq!(document(text).as_deref(), sent, "{text}");
+            assert_eq!(to_json_document(text).as_deref(), expected, "{text}");
         }
     }
 
     #[test]
-    fn whoever_asks_for_what_is_not_served_is_told_what_is() {
+    fn not_served_error_suggests_available_version() {
         insta::assert_snapshot!(not_served("churn", None, Some(3)), @r"
         churn is not served in production
           hint: v3 is: platform predict churn --version 3 ROWS
@@ -287,22 +287,22 @@ mod tests {
     }
 
     #[test]
-    fn a_csv_file_is_sent_unchanged_and_needs_an_at_sign() {
+    fn csv_file_needs_at_sign_and_is_sent_unchanged() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "a,b\n1,2\n").unwrap();
-        let typed = file.path().display().to_string();
-        let named = read(Rows::Typed(typed.clone())).unwrap_err();
+        let argument = file.path().display().to_string();
+        let error = read_rows(RowSource::Inline(argument.clone())).unwrap_err();
         assert_eq!(
-            named.body.hint,
-            Some(format!("to send what is in it: @{typed}"))
+            error.body.hint,
+            Some(format!("to send what is in it: @{argument}"))
         );
-        let table = read(Rows::File(file.path().to_owned())).unwrap();
+        let table = read_rows(RowSource::File(file.path().to_owned())).unwrap();
         assert_eq!(table, Body::Csv("a,b\n1,2\n".to_owned()));
         let columns = table.columns(vec!["a".into()], Some("b&c".into()));
         let query = with_query("", &columns.unwrap());
         assert_eq!(query, "?input_column=a&label_column=b%26c");
-        let json = read("[1]".into()).unwrap();
+        let json = read_rows("[1]".into()).unwrap();
         assert!(json.columns(Vec::new(), Some("b".into())).is_err());
-        assert!(read("rows.csv".into()).is_err());
+        assert!(read_rows("rows.csv".into()).is_err());
     }
 }

@@ -10,7 +10,10 @@ pub fn path(name: &str) -> String {
 }
 
 /// The release of the version named, else the one in production, else the newest.
-pub fn chosen(deployment: &DeploymentView, version: Option<u64>) -> Result<&ReleaseView, Failure> {
+pub fn select_release(
+    deployment: &DeploymentView,
+    version: Option<u64>,
+) -> Result<&ReleaseView, Failure> {
     let wanted = version.or(deployment.production);
     let found = match wanted {
         Some(version) => deployment

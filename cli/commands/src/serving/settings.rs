@@ -28,9 +28,9 @@ pub fn serving_override(text: &str) -> Result<ServingOverride, Failure> {
         || Failure::usage(format!("`{text}` is no default that may be left")).allowed(KEYS);
     let (key, value) = text.split_once('=').ok_or_else(unknown)?;
     let count = || {
-        let refuse =
+        let invalid =
             || Failure::usage(format!("`{value}` is no number for {key}")).allowed("0, 1, 2, …");
-        value.trim().parse().map_err(|_| refuse())
+        value.trim().parse().map_err(|_| invalid())
     };
     match key.trim() {
         "replicas" => count().map(ServingOverride::Replicas),
@@ -44,10 +44,10 @@ pub fn serving_override(text: &str) -> Result<ServingOverride, Failure> {
 }
 
 /// Overrides as the server takes them; of two for one key the last counts.
-pub fn serving_overrides(typed: Vec<ServingOverride>) -> DeploymentOverrides {
+pub fn serving_overrides(arguments: Vec<ServingOverride>) -> DeploymentOverrides {
     let mut overrides = DeploymentOverrides::default();
-    for one in typed {
-        match one {
+    for argument in arguments {
+        match argument {
             ServingOverride::Replicas(count) => overrides.replicas = Some(count),
             ServingOverride::Gpus(count) => overrides.gpus = Some(count),
             ServingOverride::Cpu(milli) => overrides.cpu_milli = Some(milli),
@@ -60,19 +60,19 @@ pub fn serving_overrides(typed: Vec<ServingOverride>) -> DeploymentOverrides {
 
 /// One setting of what deployments are made with, as typed.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ServingSetting(ServingOf);
+pub struct ServingSetting(ServingField);
 
 #[derive(Debug, Clone, PartialEq)]
-enum ServingOf {
+enum ServingField {
     Replicas(u32),
-    MostReplicas(u32),
+    MaxReplicas(u32),
     Gpus(u32),
     Cpu(u64),
     Memory(u64),
-    LeastAccuracy(f64),
-    ApprovalWithin(u64),
-    Busy(u32),
-    StagingSleepsAfter(u64),
+    MinAccuracy(f64),
+    ApprovalTimeout(u64),
+    BusyPercent(u32),
+    StagingIdleTimeout(u64),
     /// Of a framework; none: it is served in processes.
     Image(String, Option<String>),
 }
@@ -91,24 +91,30 @@ pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
         // The server knows which there are; by another name of one its own is meant.
         let known = Framework::parse(framework).map(Framework::name);
         let image = Some(value.trim().to_owned()).filter(|image| !image.is_empty());
-        return Ok(ServingSetting(ServingOf::Image(
+        return Ok(ServingSetting(ServingField::Image(
             known.unwrap_or(framework).to_owned(),
             image,
         )));
     }
     let setting = match key.trim() {
-        "replicas" => ServingOf::Replicas(count()?),
-        "max-replicas" | "most-replicas" => ServingOf::MostReplicas(count()?),
-        "gpus" => ServingOf::Gpus(count()?),
-        "cpu" => ServingOf::Cpu(cpus_milli(value)?),
-        "memory" => ServingOf::Memory(size_mib(value)?),
-        "min-accuracy" | "least-accuracy" => ServingOf::LeastAccuracy(value.trim().parse().map_err(|_| unknown())?),
-        "approval-timeout" | "approval-within" => ServingOf::ApprovalWithin(duration_ms(value)?),
+        "replicas" => ServingField::Replicas(count()?),
+        "max-replicas" | "most-replicas" => ServingField::MaxReplicas(count()?),
+        "gpus" => ServingField::Gpus(count()?),
+        "cpu" => ServingField::Cpu(cpus_milli(value)?),
+        "memory" => ServingField::Memory(size_mib(value)?),
+        "min-accuracy" | "least-accuracy" => {
+            ServingField::MinAccuracy(value.trim().parse().map_err(|_| unknown())?)
+        }
+        "approval-timeout" | "approval-within" => {
+            ServingField::ApprovalTimeout(duration_ms(value)?)
+        }
         "busy" => {
             let percent = value.trim().trim_end_matches('%').trim_end();
-            ServingOf::Busy(percent.parse().map_err(|_| unknown())?)
+            ServingField::BusyPercent(percent.parse().map_err(|_| unknown())?)
         }
-        "staging-idle-timeout" | "staging-sleeps-after" => ServingOf::StagingSleepsAfter(duration_ms(value)?),
+        "staging-idle-timeout" | "staging-sleeps-after" => {
+            ServingField::StagingIdleTimeout(duration_ms(value)?)
+        }
         _ => return Err(unknown()),
     };
     Ok(ServingSetting(setting))
@@ -116,21 +122,21 @@ pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
 
 impl ServingSetting {
     /// Sets it.
-    pub fn change(self, policy: &mut ServingPolicy) {
+    pub fn apply(self, policy: &mut ServingPolicy) {
         match self.0 {
-            ServingOf::Replicas(count) => policy.replicas = count,
-            ServingOf::MostReplicas(count) => policy.most_replicas = count,
-            ServingOf::Gpus(count) => policy.gpus = count,
-            ServingOf::Cpu(milli) => policy.cpu_milli = milli,
-            ServingOf::Memory(mib) => policy.memory_mib = mib,
-            ServingOf::LeastAccuracy(least) => policy.least_accuracy = least,
-            ServingOf::ApprovalWithin(ms) => policy.approval_within_ms = ms,
-            ServingOf::Busy(percent) => policy.busy_percent = percent,
-            ServingOf::StagingSleepsAfter(ms) => policy.staging_sleeps_after_ms = ms,
-            ServingOf::Image(framework, Some(image)) => {
+            ServingField::Replicas(count) => policy.replicas = count,
+            ServingField::MaxReplicas(count) => policy.most_replicas = count,
+            ServingField::Gpus(count) => policy.gpus = count,
+            ServingField::Cpu(milli) => policy.cpu_milli = milli,
+            ServingField::Memory(mib) => policy.memory_mib = mib,
+            ServingField::MinAccuracy(min) => policy.least_accuracy = min,
+            ServingField::ApprovalTimeout(ms) => policy.approval_within_ms = ms,
+            ServingField::BusyPercent(percent) => policy.busy_percent = percent,
+            ServingField::StagingIdleTimeout(ms) => policy.staging_sleeps_after_ms = ms,
+            ServingField::Image(framework, Some(image)) => {
                 policy.images.insert(framework, image);
             }
-            ServingOf::Image(framework, None) => {
+            ServingField::Image(framework, None) => {
                 policy.images.remove(&framework);
             }
         }
@@ -157,7 +163,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn an_override_is_one_that_there_is_with_a_value_that_it_takes() {
+    fn override_requires_known_key_and_valid_value() {
         assert_eq!(
             serving_override("memory=64G"),
             Ok(ServingOverride::Memory(64 << 10))
@@ -165,20 +171,20 @@ mod tests {
         assert_eq!(serving_override("cpu=0.5"), Ok(ServingOverride::Cpu(500)));
         let metric = serving_override("metric=rmse<=3.5");
         assert_eq!(metric, Ok(ServingOverride::Metric("rmse<=3.5".to_owned())));
-        for wrong in [
+        for invalid in [
             "memory",
             "ram=64G",
             "replicas=two",
             "replicas=-1",
             "memory=64",
         ] {
-            let refused = serving_override(wrong).unwrap_err();
-            assert!(refused.body.allowed.is_some(), "{wrong}: {refused}");
+            let error = serving_override(invalid).unwrap_err();
+            assert!(error.body.allowed.is_some(), "{invalid}: {error}");
         }
     }
 
     #[test]
-    fn an_image_is_set_for_a_framework_by_any_of_its_names_and_removed_by_none() {
+    fn image_setting_resolves_aliases_and_clears_on_empty_value() {
         let mut policy = ServingPolicy {
             replicas: 2,
             most_replicas: 20,
@@ -202,21 +208,21 @@ mod tests {
             ),
             ("image.sklearn=", vec![("default", "python:3.13")]),
         ] {
-            serving_setting(text).unwrap().change(&mut policy);
-            let found = policy.images.iter();
-            let found: Vec<_> = found
+            serving_setting(text).unwrap().apply(&mut policy);
+            let actual = policy.images.iter();
+            let actual: Vec<_> = actual
                 .map(|(name, image)| (name.as_str(), image.as_str()))
                 .collect();
-            assert_eq!(found, images, "{text}");
+            assert_eq!(actual, images, "{text}");
         }
     }
 
     #[test]
-    fn a_release_is_a_model_and_its_version() {
+    fn parses_release_as_model_and_version() {
         assert_eq!(release("churn/v3"), Ok(("churn".to_owned(), 3)));
         assert_eq!(release("churn/3"), Ok(("churn".to_owned(), 3)));
-        for wrong in ["churn", "/v3", "churn/v0", "churn/latest"] {
-            assert!(release(wrong).is_err(), "{wrong}");
+        for invalid in ["churn", "/v3", "churn/v0", "churn/latest"] {
+            assert!(release(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -7,7 +7,7 @@ use cli_output::tables::plain;
 use platform_proto::http::AlertList;
 
 /// Alerts that other commands print below their own output.
-const MOST_MENTIONED: usize = 3;
+const MAX_INLINE_ALERTS: usize = 3;
 
 /// Lists the alerts.
 pub async fn list(client: &Client, printer: &Printer) -> Outcome {
@@ -16,18 +16,22 @@ pub async fn list(client: &Client, printer: &Printer) -> Outcome {
 }
 
 /// Tells of alerts where people look anyway. A coordinator of an earlier release has none.
-pub async fn mention(client: &Client, printer: &Printer) {
+pub async fn print_summary(client: &Client, printer: &Printer) {
     if printer.json {
         return;
     }
     let Ok(AlertList { alerts }) = client.get("/v1/alerts").await else {
         return;
     };
-    for alert in alerts.iter().take(MOST_MENTIONED) {
-        let sign = printer.err.yellow("alert:");
-        printer.note(&format!("{sign} {}; {}", plain(&alert.message), alert.hint));
+    for alert in alerts.iter().take(MAX_INLINE_ALERTS) {
+        let prefix = printer.err.yellow("alert:");
+        printer.note(&format!(
+            "{prefix} {}; {}",
+            plain(&alert.message),
+            alert.hint
+        ));
     }
-    if alerts.len() > MOST_MENTIONED {
+    if alerts.len() > MAX_INLINE_ALERTS {
         printer.note(&format!("all {} of them: platform alerts", alerts.len()));
     }
 }

@@ -45,13 +45,13 @@ pub async fn run(client: &Client, printer: &Printer, args: Buddy) -> Outcome {
             escape(args.user.as_deref().unwrap_or_default())
         )
     };
-    let asked: Result<BuddyList, Failure> = match args.set.clone() {
+    let response: Result<BuddyList, Failure> = match args.set.clone() {
         Some(buddy) => client.put(&path("buddies"), &BuddyRequest { buddy }).await,
         None if args.volunteer => client.put(&path("volunteers"), &()).await,
         None if args.withdraw => client.delete(&path("volunteers")).await,
         None => client.get("/v1/buddies").await,
     };
-    let mut list = asked?;
+    let mut list = response?;
     if let Some(user) = args
         .user
         .as_ref()

@@ -19,7 +19,7 @@ Examples:
 
 const HOUR_MS: u64 = 3_600_000;
 /// The longest that the notice may delay the end of a command.
-const NOTICE_WITHIN: Duration = Duration::from_millis(500);
+const NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// `platform calendar`.
 #[derive(Debug, Subcommand)]
@@ -48,7 +48,7 @@ pub enum Calendar {
 #[command(after_help = EXAMPLES)]
 pub struct Add {
     /// Kind of event
-    #[arg(value_name = "KIND", value_parser = one_of(&CalendarKind::ALL, CalendarKind::as_str))]
+    #[arg(value_name = "KIND", value_parser = enum_parser(&CalendarKind::ALL, CalendarKind::as_str))]
     kind: CalendarKind,
     /// Its title, or the text of a tip
     #[arg(value_name = "TITLE")]
@@ -60,7 +60,7 @@ pub struct Add {
     #[arg(long = "for", value_name = "TIME", value_parser = parse::duration_ms)]
     duration_ms: Option<u64>,
     /// How often it repeats; monthly keeps the weekday, as in "second Tuesday"
-    #[arg(long, value_name = "RULE", value_parser = one_of(&Repeat::ALL, Repeat::as_str))]
+    #[arg(long, value_name = "RULE", value_parser = enum_parser(&Repeat::ALL, Repeat::as_str))]
     repeat: Option<Repeat>,
     /// Last day on which it repeats: 2027-06-30
     #[arg(long, value_name = "DATE", requires = "repeat")]
@@ -70,7 +70,7 @@ pub struct Add {
     place: Option<String>,
 }
 
-fn one_of<T: Copy + Send + Sync>(
+fn enum_parser<T: Copy + Send + Sync>(
     all: &'static [T],
     name: fn(T) -> &'static str,
 ) -> impl TypedValueParser<Value = T> {
@@ -106,8 +106,8 @@ impl Add {
 }
 
 /// Runs one of the subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Calendar) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, subcommand: Calendar) -> Outcome {
+    match subcommand {
         Calendar::List { all } => {
             let mut list: CalendarList = client.get("/v1/calendar").await?;
             list.events.retain(|event| all || event.next.is_some());
@@ -155,14 +155,14 @@ pub async fn announce(client: &Client, printer: &Printer) {
         return;
     }
     let (client, request) = (
-        client.with_patience(Duration::ZERO),
+        client.with_retry_timeout(Duration::ZERO),
         NoticeRequest {
             place: NoticePlace::Terminal,
         },
     );
-    let asking = client.post::<CalendarNotice>("/v1/calendar/notice", &request);
+    let response = client.post::<CalendarNotice>("/v1/calendar/notice", &request);
     if let Ok(Ok(CalendarNotice { event: Some(event) })) =
-        tokio::time::timeout(NOTICE_WITHIN, asking).await
+        tokio::time::timeout(NOTICE_TIMEOUT, response).await
     {
         printer.note(&cli_views::calendar_notice(&event, printer.err));
     }

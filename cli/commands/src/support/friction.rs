@@ -5,7 +5,7 @@ use cli_client::{Client, parse, time_zone, with_query};
 use cli_output::failure::{Outcome, exit};
 use cli_output::{Printer, amounts};
 use coordinator_reports::friction::FrictionReport;
-use platform_proto::http::{FrictionCounting, FromBooks};
+use platform_proto::http::{FrictionCounting, ReportWithGaps};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -22,10 +22,10 @@ pub struct Friction {
     #[command(subcommand)]
     switch: Option<Switch>,
     /// From when: 7d, 12h, 2026-11-01 [default: the start of the month]
-    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     since: Option<String>,
     /// Until when [default: now]
-    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text, requires = "since")]
+    #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text, requires = "since")]
     until: Option<String>,
     /// Name the people
     #[arg(long)]
@@ -43,10 +43,10 @@ enum Switch {
 /// Prints the report, or switches counting.
 pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome {
     if let Some(switch) = args.switch {
-        let asked = FrictionCounting {
+        let request = FrictionCounting {
             on: switch == Switch::On,
         };
-        let counting: FrictionCounting = client.put("/v1/friction/counting", &asked).await?;
+        let counting: FrictionCounting = client.put("/v1/friction/counting", &request).await?;
         return printer.finish(&counting, |_| match counting.on {
             true => "friction is counted".to_owned(),
             false => "friction is not counted; stored events stay until they expire".to_owned(),
@@ -55,12 +55,13 @@ pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome 
     let mut query = Vec::new();
     for (name, text) in [("since_us", &args.since), ("until_us", &args.until)] {
         if let Some(text) = text {
-            let at_us = time_zone::moment_us(client, text, amounts::now_us()).await?;
+            let at_us = time_zone::timestamp_us(client, text, amounts::now_us()).await?;
             query.push((name, Some(at_us.to_string())));
         }
     }
-    let report: FromBooks<FrictionReport> = client.get(&with_query("/v1/friction", &query)).await?;
-    let zone = time_zone::of_platform(client).await?;
+    let report: ReportWithGaps<FrictionReport> =
+        client.get(&with_query("/v1/friction", &query)).await?;
+    let zone = time_zone::platform_zone(client).await?;
     let period = args
         .since
         .as_ref()

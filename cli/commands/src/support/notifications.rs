@@ -11,8 +11,8 @@ use platform_proto::http::{
 };
 use std::path::PathBuf;
 
-const CHANNELS: &str = "/v1/notifications/channels";
-const MAIL_SERVER: &str = "/v1/notifications/mail-server";
+const CHANNELS_PATH: &str = "/v1/notifications/channels";
+const MAIL_SERVER_PATH: &str = "/v1/notifications/mail-server";
 
 /// `platform notifications`.
 #[derive(Debug, Subcommand)]
@@ -26,12 +26,12 @@ pub enum Notifications {
         all: bool,
     },
     /// Send a test message and report whether it was accepted
-    Test(Named),
+    Test(ChannelArgs),
     /// Remove a channel and its undelivered messages
     Remove {
         /// Which channel.
         #[command(flatten)]
-        channel: Named,
+        channel: ChannelArgs,
         /// Say what would be removed, change nothing
         #[arg(long)]
         dry_run: bool,
@@ -56,7 +56,7 @@ pub enum Notifications {
 
 /// Names a channel.
 #[derive(Debug, Args)]
-pub struct Named {
+pub struct ChannelArgs {
     /// Name of the channel
     #[arg(value_name = "NAME")]
     name: String,
@@ -68,13 +68,13 @@ pub struct Named {
     owner: Option<String>,
 }
 
-impl Named {
+impl ChannelArgs {
     fn owner(&self) -> Option<String> {
         self.owner.clone().or(self.team.then(|| "team".to_owned()))
     }
 
     fn path(&self, action: &str) -> String {
-        let path = format!("{CHANNELS}/{}{action}", escape(&self.name));
+        let path = format!("{CHANNELS_PATH}/{}{action}", escape(&self.name));
         with_query(&path, &[("owner", self.owner())])
     }
 }
@@ -97,7 +97,7 @@ Examples:
 Topics: run-ended, budget, approval, drift, node, report, help, buddy.")]
 pub struct Add {
     #[command(flatten)]
-    channel: Named,
+    channel: ChannelArgs,
     /// Incoming webhook of Slack or a compatible chat; `-` reads it from standard input
     #[arg(long, value_name = "URL", group = "destination")]
     slack: Option<String>,
@@ -157,8 +157,8 @@ pub struct MailServer {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Notifications) -> Outcome {
-    let settings: NotificationSettings = match verb {
+pub async fn run(client: &Client, printer: &Printer, subcommand: Notifications) -> Outcome {
+    let settings: NotificationSettings = match subcommand {
         Notifications::Add(args) => return add(client, printer, args).await,
         Notifications::List { all } => return list(client, printer, all).await,
         Notifications::Test(channel) => return test(client, printer, &channel).await,
@@ -189,7 +189,7 @@ async fn add(client: &Client, printer: &Printer, args: Add) -> Outcome {
         topics: args
             .topics
             .iter()
-            .map(|one| one.trim().to_owned())
+            .map(|topic| topic.trim().to_owned())
             .collect(),
         replace: args.replace,
     };
@@ -209,35 +209,40 @@ async fn add(client: &Client, printer: &Printer, args: Add) -> Outcome {
 }
 
 async fn list(client: &Client, printer: &Printer, all: bool) -> Outcome {
-    let list: ChannelList = client.get(&format!("{CHANNELS}?all={all}")).await?;
+    let list: ChannelList = client.get(&format!("{CHANNELS_PATH}?all={all}")).await?;
     printer.finish(&list, |paint| {
         cli_views::channels(&list.channels, amounts::now_us(), paint)
     })
 }
 
-async fn test(client: &Client, printer: &Printer, channel: &Named) -> Outcome {
-    let tested: ChannelTest = client.post(&channel.path("/test"), &()).await?;
-    if let Some(error) = &tested.error {
+async fn test(client: &Client, printer: &Printer, channel: &ChannelArgs) -> Outcome {
+    let result: ChannelTest = client.post(&channel.path("/test"), &()).await?;
+    if let Some(error) = &result.error {
         let mut failure = Failure::error(format!(
             "the test message was not delivered: {}",
             plain(error)
         ));
-        failure.body.hint = tested.hint;
+        failure.body.hint = result.hint;
         return Err(failure);
     }
-    printer.finish(&tested, |_| {
+    printer.finish(&result, |_| {
         format!("{} has accepted the test message\n", channel.name)
     })
 }
 
-async fn remove(client: &Client, printer: &Printer, channel: &Named, dry_run: bool) -> Outcome {
-    let (removed, verb): (ChannelView, _) = match dry_run {
+async fn remove(
+    client: &Client,
+    printer: &Printer,
+    channel: &ChannelArgs,
+    dry_run: bool,
+) -> Outcome {
+    let (removed, tense): (ChannelView, _) = match dry_run {
         true => (client.get(&channel.path("")).await?, "would be"),
         false => (client.delete(&channel.path("")).await?, "was"),
     };
     printer.finish(&removed, |_| {
         format!(
-            "channel {} of {} {verb} removed; undelivered notifications: {}\n",
+            "channel {} of {} {tense} removed; undelivered notifications: {}\n",
             removed.name, removed.owner, removed.waiting
         )
     })
@@ -249,18 +254,19 @@ async fn set_mail_server(
     args: MailServer,
 ) -> Result<NotificationSettings, Failure> {
     let Some((host, from)) = args.host.zip(args.from).filter(|_| !args.remove) else {
-        return client.delete(MAIL_SERVER).await;
+        return client.delete(MAIL_SERVER_PATH).await;
     };
-    let ask = |user: &String| terminal::read_secret(printer, &format!("password of {user}"));
+    let prompt_password =
+        |user: &String| terminal::read_secret(printer, &format!("password of {user}"));
     let request = MailServerRequest {
         host,
         port: args.port,
         security: args.security,
         from,
-        password: args.user.as_ref().map(ask).transpose()?,
+        password: args.user.as_ref().map(prompt_password).transpose()?,
         user: args.user,
     };
-    client.put(MAIL_SERVER, &request).await
+    client.put(MAIL_SERVER_PATH, &request).await
 }
 
 async fn allow(

@@ -1,12 +1,12 @@
 //! `platform models`.
 
 use super::import::{self, Import};
-use super::versions::{self, Two};
+use super::versions::{self, VersionPair};
 use clap::Subcommand;
 use cli_client::{Client, Global, escape, with_query};
 use cli_output::failure::{Outcome, exit};
 use cli_output::{Printer, amounts};
-use platform_proto::http::{FromBooks, Lineage, ModelList, ModelView};
+use platform_proto::http::{Lineage, ModelList, ModelView, ReportWithGaps};
 
 /// `platform models`.
 #[derive(Debug, Subcommand)]
@@ -36,9 +36,9 @@ ONNX, and pickles of any class with a method predict. What a file is, its bytes 
 Packages come from a requirements.txt in the folder, if there is one.")]
     Import(Import),
     /// Compare the framework, packages, inputs and files of two versions
-    Diff(Two),
+    Diff(VersionPair),
     /// Compare the parameters, metrics and cost of two versions' runs
-    Compare(Two),
+    Compare(VersionPair),
     /// Show the data and code that produced a version
     Lineage {
         /// Model
@@ -51,21 +51,21 @@ Packages come from a requirements.txt in the folder, if there is one.")]
 }
 
 /// Runs one of its subcommands.
-pub async fn run(global: &Global, printer: &Printer, verb: Models) -> Outcome {
-    match verb {
+pub async fn run(global: &Global, printer: &Printer, subcommand: Models) -> Outcome {
+    match subcommand {
         Models::List => list(&global.client()?, printer).await,
         Models::Show { name } => show(&global.client()?, printer, &name).await,
         Models::Lineage { name, version } => {
             lineage(&global.client()?, printer, &name, version).await
         }
         Models::Import(args) => import::run(global, printer, args).await,
-        Models::Diff(two) => versions::diff(&global.client()?, printer, two).await,
-        Models::Compare(two) => versions::compare(&global.client()?, printer, two).await,
+        Models::Diff(pair) => versions::diff(&global.client()?, printer, pair).await,
+        Models::Compare(pair) => versions::compare(&global.client()?, printer, pair).await,
     }
 }
 
 async fn list(client: &Client, printer: &Printer) -> Outcome {
-    let list: FromBooks<ModelList> = client.get("/v1/models").await?;
+    let list: ReportWithGaps<ModelList> = client.get("/v1/models").await?;
     printer.report(&list, |paint| {
         cli_views::models(&list.report, amounts::now_us(), paint)
     })?;

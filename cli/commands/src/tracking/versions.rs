@@ -5,14 +5,14 @@ use clap::Args;
 use cli_client::{Client, escape};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome};
-use cli_views::registry::{self, Differences};
+use cli_views::registry::{self, ModelDiff};
 use platform_proto::http::{Artifact, ModelVersion, ModelView};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Two versions of a model.
 #[derive(Debug, Args)]
-pub struct Two {
+pub struct VersionPair {
     /// Model
     #[arg(value_name = "NAME")]
     pub name: String,
@@ -25,13 +25,13 @@ pub struct Two {
 }
 
 /// Fields of a manifest that say which registration it is, and not what was registered.
-const OF_REGISTRATION: [&str; 5] = ["id", "name", "run", "created_us", "manifest_version"];
+const REGISTRATION_FIELDS: [&str; 5] = ["id", "name", "run", "created_us", "manifest_version"];
 /// The manifest is told apart by its fields.
 const MANIFEST: &str = "manifest.json";
 
 /// Two versions of a model, as the registry has them.
-async fn versions(client: &Client, two: &Two) -> Result<[ModelVersion; 2], Failure> {
-    let name = &two.name;
+async fn fetch_versions(client: &Client, args: &VersionPair) -> Result<[ModelVersion; 2], Failure> {
+    let name = &args.name;
     let model: ModelView = client.get(&format!("/v1/models/{}", escape(name))).await?;
     if model.contents_hidden {
         let message = format!(
@@ -49,18 +49,18 @@ async fn versions(client: &Client, two: &Two) -> Result<[ModelVersion; 2], Failu
             let known: Vec<String> = model
                 .versions
                 .iter()
-                .map(|one| one.version.to_string())
+                .map(|entry| entry.version.to_string())
                 .collect();
             Failure::not_found(format!("model {name} has no version {number}"))
                 .allowed(known.join(", "))
         })
     };
-    Ok([version(two.first)?, version(two.second)?])
+    Ok([version(args.first)?, version(args.second)?])
 }
 
 /// `platform models diff`.
-pub async fn diff(client: &Client, printer: &Printer, two: Two) -> Outcome {
-    let versions = versions(client, &two).await?;
+pub async fn diff(client: &Client, printer: &Printer, args: VersionPair) -> Outcome {
+    let versions = fetch_versions(client, &args).await?;
     let differences = differences(&versions);
     printer.finish(&differences, |paint| {
         registry::differences(&differences, paint)
@@ -68,21 +68,21 @@ pub async fn diff(client: &Client, printer: &Printer, two: Two) -> Outcome {
 }
 
 /// `platform models compare`.
-pub async fn compare(client: &Client, printer: &Printer, two: Two) -> Outcome {
-    let [first, second] = versions(client, &two).await?;
-    let mut trained = vec![first.run, second.run];
-    if trained[0] == trained[1] {
-        trained.truncate(1);
-        printer.note(&format!("{} registered both versions", trained[0]));
+pub async fn compare(client: &Client, printer: &Printer, args: VersionPair) -> Outcome {
+    let [first, second] = fetch_versions(client, &args).await?;
+    let mut run_ids = vec![first.run, second.run];
+    if run_ids[0] == run_ids[1] {
+        run_ids.truncate(1);
+        printer.note(&format!("{} registered both versions", run_ids[0]));
     }
-    runs::compare(client, printer, &trained).await
+    runs::compare(client, printer, &run_ids).await
 }
 
-fn differences(versions: &[ModelVersion; 2]) -> Differences {
+fn differences(versions: &[ModelVersion; 2]) -> ModelDiff {
     let fields = versions.each_ref().map(|version| {
         let mut fields = BTreeMap::new();
         flatten("", &version.manifest, &mut fields);
-        fields.retain(|name, _| !OF_REGISTRATION.contains(&name.as_str()));
+        fields.retain(|name, _| !REGISTRATION_FIELDS.contains(&name.as_str()));
         fields
     });
     let files = versions.each_ref().map(|version| {
@@ -92,7 +92,7 @@ fn differences(versions: &[ModelVersion; 2]) -> Differences {
             .collect::<BTreeMap<_, _>>()
     });
     let size = |version: &ModelVersion| version.files.iter().map(|file| file.size_bytes).sum();
-    let mut differences = Differences {
+    let mut differences = ModelDiff {
         model: versions[0].name.clone(),
         versions: versions.each_ref().map(|version| version.version),
         size_bytes: versions.each_ref().map(size),
@@ -137,23 +137,30 @@ fn differing<'a, T>(
 }
 
 /// Fields of fields by their whole names, columns and packages by their own.
-fn flatten(above: &str, value: &Value, fields: &mut BTreeMap<String, Value>) {
-    let below = |name: &str| match above {
+fn flatten(prefix: &str, value: &Value, fields: &mut BTreeMap<String, Value>) {
+    let child_path = |name: &str| match prefix {
         "" => name.to_owned(),
-        above => format!("{above}.{name}"),
+        prefix => format!("{prefix}.{name}"),
     };
     match value {
         Value::Object(object) => {
             for (name, value) in object {
-                flatten(&below(name), value, fields);
+                flatten(&child_path(name), value, fields);
             }
         }
-        Value::Array(items) if above == "requirements" => {
+        Value::Array(items) if prefix == "requirements" => {
             for line in items.iter().filter_map(Value::as_str) {
                 let end = line.find(|c: char| !(c.is_alphanumeric() || "-_.".contains(c)));
-                let (package, release) = line.split_at(end.unwrap_or(line.len()));
-                let release = if release.is_empty() { "any" } else { release };
-                fields.insert(below(package), release.trim_start_matches("==").into());
+                let (package, constraint) = line.split_at(end.unwrap_or(line.len()));
+                let constraint = if constraint.is_empty() {
+                    "any"
+                } else {
+                    constraint
+                };
+                fields.insert(
+                    child_path(package),
+                    constraint.trim_start_matches("==").into(),
+                );
             }
         }
         Value::Array(items)
@@ -165,14 +172,18 @@ fn flatten(above: &str, value: &Value, fields: &mut BTreeMap<String, Value>) {
                     .as_object_mut()
                     .and_then(|column| column.remove("name"))
                 {
-                    flatten(&below(name.as_str().unwrap_or_default()), &column, fields);
+                    flatten(
+                        &child_path(name.as_str().unwrap_or_default()),
+                        &column,
+                        fields,
+                    );
                 }
             }
         }
         // What one has not said and the other has left out is the same.
         Value::Null => {}
         value => {
-            fields.insert(above.to_owned(), value.clone());
+            fields.insert(prefix.to_owned(), value.clone());
         }
     }
 }
@@ -200,7 +211,7 @@ mod tests {
         }
     }
 
-    fn two() -> [ModelVersion; 2] {
+    fn sample_versions() -> [ModelVersion; 2] {
         let manifest = |run: &str, class: &str, sklearn: &str, columns: Value| {
             json!({
                 "id": run, "name": "churn", "run": run, "created_us": 1, "manifest_version": 1,
@@ -246,13 +257,13 @@ mod tests {
 
     #[test]
     fn what_differs_is_told_field_by_field_and_file_by_file() {
-        let text = registry::differences(&differences(&two()), Paint::default());
+        let text = registry::differences(&differences(&sample_versions()), Paint::default());
         insta::assert_snapshot!(text);
     }
 
     #[test]
-    fn versions_that_differ_in_their_registration_alone_are_the_same() {
-        let [first, _] = two();
+    fn diff_ignores_registration_fields() {
+        let [first, _] = sample_versions();
         let mut again = first.clone();
         again.version = 2;
         again.manifest["id"] = json!("other");

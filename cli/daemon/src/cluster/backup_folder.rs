@@ -32,7 +32,7 @@ pub struct Manifest {
 
 /// What a backup contains.
 #[derive(Serialize)]
-pub struct Contents {
+pub struct BackupSummary {
     #[serde(flatten)]
     pub state: Summary,
     pub database_rows: u64,
@@ -61,8 +61,8 @@ pub fn part_path(folder: &Path, sha256: &str) -> PathBuf {
 
 /// The size of a file, if it can be read and has this hash.
 pub fn intact_size(path: &Path, sha256: &str) -> Option<u64> {
-    let (found, size_bytes) = checksum::hash(path, drop).ok()?;
-    (found == sha256).then_some(size_bytes)
+    let (actual, size_bytes) = checksum::hash(path, drop).ok()?;
+    (actual == sha256).then_some(size_bytes)
 }
 
 /// Makes everything in a folder durable, with one call for any number of files.
@@ -126,15 +126,15 @@ impl Manifest {
     }
 
     /// Verifies the snapshot and the dump. It does not read the files.
-    pub fn verify_parts(&self, folder: &Path) -> Result<Contents, Failure> {
-        for (what, sha256) in [
+    pub fn verify_parts(&self, folder: &Path) -> Result<BackupSummary, Failure> {
+        for (part, sha256) in [
             ("snapshot", &self.snapshot),
             ("database dump", &self.database),
         ] {
             let path = part_path(folder, sha256);
             if intact_size(&path, sha256).is_none() {
                 let message = format!(
-                    "the backup's {what} is damaged or unreadable: {}",
+                    "the backup's {part} is damaged or unreadable: {}",
                     path.display()
                 );
                 return Err(
@@ -144,7 +144,7 @@ impl Manifest {
         }
         let state = backup::inspect(&part_path(folder, &self.snapshot));
         let rows = coordinator::check_dump(&mut self.open_dump(folder)?);
-        Ok(Contents {
+        Ok(BackupSummary {
             state: state.map_err(|error| Failure::error(error.to_string()))?,
             database_rows: rows.map_err(|error| Failure::error(error.to_string()))?,
             partial_database: self.partial_database,
@@ -156,7 +156,7 @@ impl Manifest {
     }
 
     /// Reads every byte of the backup, and changes nothing.
-    pub fn verify(&self, folder: &Path, printer: &Printer) -> Result<Contents, Failure> {
+    pub fn verify(&self, folder: &Path, printer: &Printer) -> Result<BackupSummary, Failure> {
         let mut contents = self.verify_parts(folder)?;
         let bar = printer.bar(
             self.files.len() as u64,

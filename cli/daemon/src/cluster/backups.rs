@@ -4,10 +4,10 @@
 //! database has it, so the snapshot comes before the dump. Both reference files, so the files come last.
 
 use super::backup_folder::{
-    Contents, FORMAT, Manifest, PARTS, blob_path, intact_size, part_path, sync,
+    BackupSummary, FORMAT, Manifest, PARTS, blob_path, intact_size, part_path, sync,
 };
 use crate::lock;
-use crate::startup::database;
+use crate::startup::parse_database;
 use agent_host::file_lock::FileLock;
 use clap::{Args, Subcommand};
 use cli_client::{Client, Global, config};
@@ -38,14 +38,14 @@ pub enum Backup {
     /// Save the state, the database and all files of a running platform
     ///
     /// If the folder has a backup already, it is updated, and only new files are downloaded.
-    Create(Target),
+    Create(BackupArgs),
     /// Check every byte of a backup, without a cluster
-    Verify(Target),
+    Verify(BackupArgs),
 }
 
 /// The arguments of both subcommands.
 #[derive(Debug, Args)]
-pub struct Target {
+pub struct BackupArgs {
     /// The backup folder
     #[arg(value_name = "DIR")]
     folder: PathBuf,
@@ -82,12 +82,12 @@ pub struct Restore {
     allow_missing: bool,
 }
 
-fn failed(error: impl ToString) -> Failure {
+fn to_failure(error: impl ToString) -> Failure {
     Failure::error(error.to_string())
 }
 
-pub async fn run(global: &Global, printer: &Printer, verb: Backup) -> Outcome {
-    let (contents, target) = match verb {
+pub async fn run(global: &Global, printer: &Printer, subcommand: Backup) -> Outcome {
+    let (contents, target) = match subcommand {
         Backup::Create(target) => (
             create(&global.client()?, printer, &target.folder).await?,
             target,
@@ -110,8 +110,8 @@ pub async fn run(global: &Global, printer: &Printer, verb: Backup) -> Outcome {
     Ok(exit::DONE)
 }
 
-fn print(printer: &Printer, contents: &Contents) -> Result<(), Failure> {
-    let mut facts = vec![
+fn print(printer: &Printer, contents: &BackupSummary) -> Result<(), Failure> {
+    let mut fields = vec![
         ("as of", amounts::utc(contents.state.time_us)),
         ("runs", contents.state.runs.to_string()),
         ("database rows", contents.database_rows.to_string()),
@@ -129,16 +129,16 @@ fn print(printer: &Printer, contents: &Contents) -> Result<(), Failure> {
         ("damaged files", &contents.damaged),
     ] {
         if !files.is_empty() {
-            facts.push((name, format!("{} (--json lists them)", files.len())));
+            fields.push((name, format!("{} (--json lists them)", files.len())));
         }
     }
-    facts.push((
+    fields.push((
         "not included",
         "the key that decrypts secrets and notification channels".to_owned(),
     ));
-    printer.result(contents, |_| pairs(&facts))?;
+    printer.result(contents, |_| pairs(&fields))?;
     if contents.partial_database {
-        printer.say(
+        printer.stderr_line(
             "warning: the coordinators share no database, so the backup has only the leader's experiments, models, costs and audit log\n  \
              hint: start every coordinator with the same --database",
         );
@@ -146,21 +146,21 @@ fn print(printer: &Printer, contents: &Contents) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_undamaged(contents: &Contents) -> Result<(), Failure> {
+fn check_undamaged(contents: &BackupSummary) -> Result<(), Failure> {
     let Some(first) = contents.damaged.first() else {
         return Ok(());
     };
     let (count, path) = (contents.damaged.len(), blob_path(Path::new(""), first)?);
-    Err(failed(format!(
+    Err(to_failure(format!(
         "the backup is damaged: {count} of its files changed or cannot be read, such as {}",
         path.display()
     )))
 }
 
-fn check_complete(contents: &Contents) -> Result<(), Failure> {
+fn check_complete(contents: &BackupSummary) -> Result<(), Failure> {
     match contents.unavailable.len() {
         0 => Ok(()),
-        count => Err(failed(format!(
+        count => Err(to_failure(format!(
             "the backup is incomplete: no reachable coordinator had {count} of the files"
         ))
         .hint(
@@ -208,7 +208,11 @@ pub async fn download(
     Ok(hex::encode(hasher.finalize()))
 }
 
-async fn create(client: &Client, printer: &Printer, folder: &Path) -> Result<Contents, Failure> {
+async fn create(
+    client: &Client,
+    printer: &Printer,
+    folder: &Path,
+) -> Result<BackupSummary, Failure> {
     let lock_path = folder.join(LOCK_FILE);
     create_parent(&lock_path)?;
     let mut entries = fs::read_dir(folder)
@@ -223,7 +227,7 @@ async fn create(client: &Client, printer: &Printer, folder: &Path) -> Result<Con
     let lock_file = File::create(&lock_path).map_err(on_path("write", &lock_path))?;
     let locked = FileLock::take_over(&lock_file).map_err(on_path("lock", &lock_path))?;
     let _lock = locked
-        .ok_or_else(|| failed(format!("another backup is writing to {}", folder.display())))?;
+        .ok_or_else(|| to_failure(format!("another backup is writing to {}", folder.display())))?;
 
     let bar = printer.bar(0, "saving {msg} {bytes} {bytes_per_sec}");
     let snapshot = save_part(client, folder, "snapshot", &bar).await?;
@@ -237,12 +241,12 @@ async fn create(client: &Client, printer: &Printer, folder: &Path) -> Result<Con
         files: Vec::new(),
         unavailable: Vec::new(),
     };
-    let mut saving = futures::stream::iter(&listed.files)
+    let mut downloads = futures::stream::iter(&listed.files)
         .map(|sha256| save_file(client, folder, sha256, &bar))
         .buffered(CONCURRENT_DOWNLOADS)
         .zip(futures::stream::iter(&listed.files));
     let mut file_bytes = 0;
-    while let Some((saved, sha256)) = saving.next().await {
+    while let Some((saved, sha256)) = downloads.next().await {
         match saved? {
             Some(size_bytes) => {
                 file_bytes += size_bytes;
@@ -259,7 +263,7 @@ async fn create(client: &Client, printer: &Printer, folder: &Path) -> Result<Con
     bar.finish_and_clear();
     let contents = manifest.verify_parts(folder)?;
     manifest.commit(folder)?;
-    Ok(Contents {
+    Ok(BackupSummary {
         file_bytes,
         ..contents
     })
@@ -295,10 +299,10 @@ async fn save_file(
         return Ok(Some(size_bytes));
     }
     let partial = part_path(folder, sha256).with_extension("partial");
-    let mut last_failure = failed(format!("file {sha256} arrived with other content"));
+    let mut last_failure = to_failure(format!("file {sha256} arrived with other content"));
     for _ in 0..MAX_DOWNLOAD_ATTEMPTS {
         match download(client, &format!("/v1/blobs/{sha256}"), &partial, bar).await {
-            Ok(found) if found == sha256 => {
+            Ok(actual) if actual == sha256 => {
                 create_parent(&path)?;
                 let moved = fs::rename(&partial, &path).and_then(|()| path.metadata());
                 return Ok(Some(moved.map_err(on_path("write", &path))?.len()));
@@ -314,12 +318,13 @@ async fn save_file(
 pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
     let data = config::data_folder(args.data.clone(), "coordinator")?;
     coordinator_services::credentials::member::check_unused(&data)
-        .map_err(|error| failed(error).hint("restore into an empty folder: --data DIR"))?;
-    let _lock = lock::take(&data)?;
+        .map_err(|error| to_failure(error).hint("restore into an empty folder: --data DIR"))?;
+    let _lock = lock::acquire(&data)?;
     if args.file.is_dir() {
         print(printer, &restore_folder(printer, &args, &data).await?)?;
     } else {
-        let state = backup::restore(&args.file, &data, args.address.as_deref()).map_err(failed)?;
+        let state =
+            backup::restore(&args.file, &data, args.address.as_deref()).map_err(to_failure)?;
         printer.result(&state, |_| summary_text(&state))?;
         printer
             .note("a snapshot has the state only: restore the database and the files separately");
@@ -352,12 +357,12 @@ async fn restore_folder(
     printer: &Printer,
     args: &Restore,
     data: &Path,
-) -> Result<Contents, Failure> {
+) -> Result<BackupSummary, Failure> {
     let folder = &args.file;
     if folder.canonicalize().ok() == data.canonicalize().ok() {
         return Err(Failure::usage("--data is the backup itself").allowed("an empty folder"));
     }
-    let target = database(args.database.as_deref())?
+    let target = parse_database(args.database.as_deref())?
         .unwrap_or_else(|| Database::sqlite(&data.join("tracking")));
     let manifest = Manifest::read(folder)?;
     let contents = manifest.verify(folder, printer)?;
@@ -383,28 +388,28 @@ async fn restore_folder(
     target
         .restore(&mut dump, contents.state.outbox_sequence)
         .await
-        .map_err(failed)?;
+        .map_err(to_failure)?;
     // The state comes last, so that an interrupted restore never looks like a finished one.
     backup::restore(
         &part_path(folder, &manifest.snapshot),
         data,
         args.address.as_deref(),
     )
-    .map_err(failed)?;
+    .map_err(to_failure)?;
     Ok(contents)
 }
 
-pub(crate) fn summary_text(holds: &backup::Summary) -> String {
+pub(crate) fn summary_text(summary: &backup::Summary) -> String {
     pairs(&[
-        ("log index", holds.index.to_string()),
-        ("as of", amounts::utc(holds.time_us)),
+        ("log index", summary.index.to_string()),
+        ("as of", amounts::utc(summary.time_us)),
         (
             "runs",
-            format!("{}, {} of them not ended", holds.runs, holds.live_runs),
+            format!("{}, {} of them not ended", summary.runs, summary.live_runs),
         ),
-        ("nodes", holds.nodes.to_string()),
-        ("tenants", holds.tenants.to_string()),
-        ("tokens", holds.tokens.to_string()),
-        ("records for the books", holds.outbox.to_string()),
+        ("nodes", summary.nodes.to_string()),
+        ("tenants", summary.tenants.to_string()),
+        ("tokens", summary.tokens.to_string()),
+        ("records for the books", summary.outbox.to_string()),
     ])
 }

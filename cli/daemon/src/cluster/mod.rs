@@ -111,11 +111,11 @@ pub enum Snapshot {
 }
 
 /// How long to wait for each coordinator when searching for one that knows the leader.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs one of its subcommands. Some work on files of this machine alone and need no coordinator.
-pub async fn run(global: &Global, printer: &Printer, verb: Cluster) -> Outcome {
-    match verb {
+pub async fn run(global: &Global, printer: &Printer, subcommand: Cluster) -> Outcome {
+    match subcommand {
         Cluster::Status => status(&global.client()?, printer).await,
         Cluster::Token { role, node } => {
             let request = JoinTokenRequest { role, node };
@@ -142,18 +142,20 @@ pub async fn run(global: &Global, printer: &Printer, verb: Cluster) -> Outcome {
             let data = config::data_folder(data, "coordinator")?;
             recover(printer, &data, &reason, force)
         }
-        Cluster::Backup(verb) => backups::run(global, printer, verb).await,
+        Cluster::Backup(subcommand) => backups::run(global, printer, subcommand).await,
         Cluster::Restore(args) => backups::restore(printer, args).await,
     }
 }
 
 async fn status(client: &Client, printer: &Printer) -> Outcome {
     let view = match client.get("/v1/cluster").await? {
-        view if without_leader(&view).is_some() => led(client).await.unwrap_or(view),
+        view if no_leader_error(&view).is_some() => {
+            find_view_with_leader(client).await.unwrap_or(view)
+        }
         view => view,
     };
     printer.result(&view, |paint| status_text(&view, paint))?;
-    match without_leader(&view) {
+    match no_leader_error(&view) {
         Some(failure) => Err(failure),
         None => Ok(exit::DONE),
     }
@@ -161,11 +163,11 @@ async fn status(client: &Client, printer: &Printer) -> Outcome {
 
 /// The cluster as a leader sees it, if any coordinator leads to one: the one that answered first may be cut off from the
 /// others.
-async fn led(client: &Client) -> Option<ClusterView> {
-    for one in client.each().ok()? {
-        let asked = one.get::<ClusterView>("/v1/cluster");
-        if let Ok(Ok(view)) = tokio::time::timeout(ANSWER_WITHIN, asked).await
-            && without_leader(&view).is_none()
+async fn find_view_with_leader(client: &Client) -> Option<ClusterView> {
+    for member in client.per_address().ok()? {
+        let response = member.get::<ClusterView>("/v1/cluster");
+        if let Ok(Ok(view)) = tokio::time::timeout(PROBE_TIMEOUT, response).await
+            && no_leader_error(&view).is_none()
         {
             return Some(view);
         }
@@ -174,37 +176,40 @@ async fn led(client: &Client) -> Option<ClusterView> {
 }
 
 /// The failure to report when no coordinator leads, with what to do about it.
-fn without_leader(view: &ClusterView) -> Option<Failure> {
+fn no_leader_error(view: &ClusterView) -> Option<Failure> {
     if view.leader != 0 || view.coordinators.is_empty() {
         return None;
     }
-    let (voters, heard) = votes(view);
-    let needed = voters / 2 + 1;
-    if heard >= needed {
+    let (voters, reachable) = count_voters(view);
+    let quorum = voters / 2 + 1;
+    if reachable >= quorum {
         let failure = "no coordinator leads at the moment, though enough of them are heard";
         return Some(Failure::unavailable(failure).hint("ask again in a few seconds"));
     }
-    let silent = view.coordinators.iter().filter(|one| !one.heard);
-    let silent: Vec<String> = silent
-        .map(|one| format!("{} at {}", one.id, one.address))
+    let unreachable = view.coordinators.iter().filter(|member| !member.heard);
+    let unreachable: Vec<String> = unreachable
+        .map(|member| format!("{} at {}", member.id, member.address))
         .collect();
     let failure = Failure::unavailable(format!(
-        "no coordinator leads: {needed} of {voters} are needed to agree on anything, and {heard} can be heard; \
+        "no coordinator leads: {quorum} of {voters} are needed to agree on anything, and {reachable} can be heard; \
          runs go on, and nothing new is taken"
     ));
     Some(failure.hint(format!(
         "start those that are not heard: {}. If they are gone for good, stop the others, and on the machine of the \
          one whose log reaches furthest see what would be lost: platform cluster recover --reason TEXT",
-        silent.join(", ")
+        unreachable.join(", ")
     )))
 }
 
 /// How many coordinators vote, and how many of them are heard.
-fn votes(view: &ClusterView) -> (usize, usize) {
-    let votes = |state: &str| matches!(state, "leader" | "voter");
-    let voters = view.coordinators.iter().filter(|one| votes(&one.state));
-    voters.fold((0, 0), |(voters, heard), one| {
-        (voters + 1, heard + usize::from(one.heard))
+fn count_voters(view: &ClusterView) -> (usize, usize) {
+    let is_voter = |state: &str| matches!(state, "leader" | "voter");
+    let voters = view
+        .coordinators
+        .iter()
+        .filter(|member| is_voter(&member.state));
+    voters.fold((0, 0), |(voters, reachable), member| {
+        (voters + 1, reachable + usize::from(member.heard))
     })
 }
 
@@ -216,19 +221,19 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
         return match &view.storage {
             Some(stored) => format!(
                 "{text}\n\n{}{}",
-                pairs(&storage::standalone_facts(stored)),
+                pairs(&storage::standalone_fields(stored)),
                 storage::warnings(stored)
             ),
             None => text.to_owned(),
         };
     }
-    let rows = view.coordinators.iter().map(|one| {
+    let rows = view.coordinators.iter().map(|member| {
         let mut row = vec![
-            one.id.to_string(),
-            one.address.clone(),
-            one.state.clone(),
-            if one.heard { "yes" } else { "no" }.to_owned(),
-            match (view.leader, one.behind_entries) {
+            member.id.to_string(),
+            member.address.clone(),
+            member.state.clone(),
+            if member.heard { "yes" } else { "no" }.to_owned(),
+            match (view.leader, member.behind_entries) {
                 // Only a leader knows what others hold.
                 (0, 1..) => "?".to_owned(),
                 (_, entries) => entries.to_string(),
@@ -237,7 +242,7 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
         row.extend(
             view.storage
                 .iter()
-                .flat_map(|stored| storage::cells(stored, one.id)),
+                .flat_map(|stored| storage::cells(stored, member.id)),
         );
         row
     });
@@ -252,23 +257,23 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
         heading.extend([("files missing", 3), ("disk free", 4)]);
     }
     let rows = ranked_table(&heading, rows.collect(), paint);
-    let (voters, heard) = votes(view);
-    let spare = heard.saturating_sub(voters / 2 + 1);
+    let (voters, reachable) = count_voters(view);
+    let spare = reachable.saturating_sub(voters / 2 + 1);
     let may_fail = match spare {
-        _ if heard <= voters / 2 => "too many have failed".to_owned(),
+        _ if reachable <= voters / 2 => "too many have failed".to_owned(),
         0 => "none: with one less nothing can be agreed on".to_owned(),
         spare => match &view.storage {
-            Some(stored) => storage::may_fail(stored, voters),
+            Some(stored) => storage::fault_tolerance(stored, voters),
             None => format!("{spare} of {voters} for the log; copies of files were not checked"),
         },
     };
-    let mut facts = vec![("may fail now", may_fail)];
-    facts.extend(
+    let mut fields = vec![("may fail now", may_fail)];
+    fields.extend(
         view.storage
             .as_ref()
             .map(|stored| ("files", storage::files(stored))),
     );
-    facts.extend([
+    fields.extend([
         ("elections", view.term.to_string()),
         ("log index", view.commit_index.to_string()),
         ("feature level", view.feature_level.to_string()),
@@ -279,21 +284,21 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
         .as_ref()
         .map(storage::warnings)
         .unwrap_or_default();
-    format!("{rows}\n\n{}{warnings}", pairs(&facts))
+    format!("{rows}\n\n{}{warnings}", pairs(&fields))
 }
 
 /// Prints the token alone on standard output, so that a script can capture it.
 async fn token(client: &Client, printer: &Printer, request: JoinTokenRequest) -> Outcome {
     let role = request.role.clone();
     let created: JoinTokenCreated = client.post("/v1/cluster/tokens", &request).await?;
-    let at = created.addresses.first().cloned().unwrap_or_default();
-    let next = match request.node {
-        Some(_) => format!("sudo platform agent install --url https://{at} --join-file -"),
-        None => format!("platform coordinator join {at} --token-file - --address HOST:PORT"),
+    let address = created.addresses.first().cloned().unwrap_or_default();
+    let join_command = match request.node {
+        Some(_) => format!("sudo platform agent install --url https://{address} --join-file -"),
+        None => format!("platform coordinator join {address} --token-file - --address HOST:PORT"),
     };
     let minutes = created.expires_us.saturating_sub(amounts::now_us()) / 60_000_000;
     printer.note(&format!(
-        "lets one {role} join, once, within {minutes} minutes; there, it asks for the token: {next}"
+        "lets one {role} join, once, within {minutes} minutes; there, it asks for the token: {join_command}"
     ));
     printer.finish(&created, |_| created.token.clone())
 }
@@ -358,26 +363,26 @@ async fn save(client: &Client, printer: &Printer, file: &Path) -> Outcome {
     let bar = printer.bar(0, "saving {bytes} {bytes_per_sec}");
     backups::download(client, "/v1/cluster/snapshot", &partial, &bar).await?;
     bar.finish_and_clear();
-    let holds = backup::inspect(&partial).map_err(|error| Failure::error(error.to_string()))?;
+    let summary = backup::inspect(&partial).map_err(|error| Failure::error(error.to_string()))?;
     std::fs::rename(&partial, file).map_err(on_path("write", file))?;
-    printer.result(&holds, |_| summary_text(&holds))?;
+    printer.result(&summary, |_| summary_text(&summary))?;
     printer.note(&format!("saved and checked: {}", file.display()));
     Ok(exit::DONE)
 }
 
 fn inspect(printer: &Printer, file: &Path) -> Outcome {
-    let holds = backup::inspect(file).map_err(|error| Failure::error(error.to_string()))?;
-    printer.finish(&holds, |_| summary_text(&holds))
+    let summary = backup::inspect(file).map_err(|error| Failure::error(error.to_string()))?;
+    printer.finish(&summary, |_| summary_text(&summary))
 }
 
 /// Says what would be lost, and does it only with --force.
 fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome {
-    let _held = lock::take(data)?;
+    let _lock = lock::acquire(data)?;
     let failed = |error: backup::BackupError| Failure::error(error.to_string());
     let survivor = if force {
         backup::recover(data, reason)
     } else {
-        backup::would_recover(data)
+        backup::preview_recovery(data)
     }
     .map_err(failed)?;
     printer.result(&survivor, |_| recover_text(&survivor))?;
@@ -393,7 +398,7 @@ fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome
 }
 
 fn recover_text(survivor: &backup::Survivor) -> String {
-    let given_up: Vec<String> = survivor.given_up.iter().map(u64::to_string).collect();
+    let removed: Vec<String> = survivor.given_up.iter().map(u64::to_string).collect();
     format!(
         "coordinator {} goes on alone, with a log that ends at {} (index {}).\n\
          Given up for good: {}. Whatever they acknowledged after that moment is lost: runs, their ends, \
@@ -401,7 +406,7 @@ fn recover_text(survivor: &backup::Survivor) -> String {
         survivor.id,
         amounts::utc(survivor.time_us),
         survivor.last_index,
-        given_up.join(", "),
+        removed.join(", "),
     )
 }
 
@@ -411,12 +416,12 @@ mod tests {
     use platform_proto::http::CoordinatorView;
 
     /// Three voters without a leader, asked at the first.
-    fn leaderless(heard: [bool; 3]) -> ClusterView {
-        let coordinators = (1..).zip(heard).map(|(id, heard)| CoordinatorView {
+    fn leaderless(reachable: [bool; 3]) -> ClusterView {
+        let coordinators = (1..).zip(reachable).map(|(id, reachable)| CoordinatorView {
             id,
             address: format!("c{id}:7477"),
             state: "voter".to_owned(),
-            heard,
+            heard: reachable,
             behind_entries: if id == 1 { 0 } else { 90 },
             feature_level: 1,
         });
@@ -435,11 +440,11 @@ mod tests {
     fn without_a_majority_it_says_who_is_heard_who_is_not_and_how_to_go_on() {
         let view = leaderless([true, false, false]);
         insta::assert_snapshot!(status_text(&view, Paint::default()));
-        insta::assert_snapshot!(without_leader(&view).unwrap());
+        insta::assert_snapshot!(no_leader_error(&view).unwrap());
     }
 
     #[test]
-    fn single_copies_and_full_disks_are_shown() {
+    fn status_shows_single_copies_and_full_disks() {
         let storage = serde_json::json!({
             "files": 258, "under_replicated": 40, "single_copy": 16, "unavailable": 0, "unavailable_files": [], "may_fail": 0,
             "coordinators": [{"id": 2, "missing_files": 40, "disk": {"state": "full", "free_bytes": 9, "reserve_bytes": 9}}],
@@ -460,14 +465,14 @@ mod tests {
     }
 
     #[test]
-    fn an_election_is_no_loss_of_a_majority() {
-        let failure = without_leader(&leaderless([true, true, false])).unwrap();
+    fn election_is_not_reported_as_quorum_loss() {
+        let failure = no_leader_error(&leaderless([true, true, false])).unwrap();
         assert_eq!(failure.exit, exit::UNAVAILABLE);
         assert!(!failure.to_string().contains("recover"), "{failure}");
-        let led = ClusterView {
+        let with_leader = ClusterView {
             leader: 1,
             ..leaderless([true; 3])
         };
-        assert_eq!(without_leader(&led), None);
+        assert_eq!(no_leader_error(&with_leader), None);
     }
 }

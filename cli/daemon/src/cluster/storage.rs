@@ -25,13 +25,13 @@ pub fn cells(storage: &StorageView, id: u64) -> [String; 2] {
     [missing, free].map(|cell| cell.unwrap_or_else(|| "?".to_owned()))
 }
 
-pub fn standalone_facts(storage: &StorageView) -> Vec<(&'static str, String)> {
-    let mut facts = vec![("files", storage.files.to_string())];
+pub fn standalone_fields(storage: &StorageView) -> Vec<(&'static str, String)> {
+    let mut fields = vec![("files", storage.files.to_string())];
     for (_, disk) in disks(storage) {
-        facts.push(("disk free", free_space(disk)));
-        facts.push(("reserved for the log", bytes(disk.reserve_bytes)));
+        fields.push(("disk free", free_space(disk)));
+        fields.push(("reserved for the log", bytes(disk.reserve_bytes)));
     }
-    facts
+    fields
 }
 
 pub fn files(storage: &StorageView) -> String {
@@ -45,7 +45,7 @@ pub fn files(storage: &StorageView) -> String {
     ];
     let problems = counts.iter().filter(|(count, _)| *count > 0);
     let problems: Vec<String> = problems
-        .map(|(count, what)| format!("{count} {what}"))
+        .map(|(count, label)| format!("{count} {label}"))
         .collect();
     match problems.is_empty() {
         true => format!("{}, fully replicated", storage.files),
@@ -54,7 +54,7 @@ pub fn files(storage: &StorageView) -> String {
 }
 
 /// The fault tolerance of a cluster whose log would survive a failure.
-pub fn may_fail(storage: &StorageView, voters: usize) -> String {
+pub fn fault_tolerance(storage: &StorageView, voters: usize) -> String {
     let cause = match storage.may_fail {
         0 if storage.single_copy > 0 => "some files have a single copy",
         0 if disks(storage).any(|(_, disk)| disk.state == "full") => "a disk is full",

@@ -1,38 +1,38 @@
 //! Judges what was found on a node: one finding for each part, with what to do about it.
 
 use crate::install;
-use agent_docker::{About, toolkit};
-use agent_telemetry::Unusable;
+use agent_docker::{DaemonInfo, toolkit};
+use agent_telemetry::UnusableGpu;
 use cli_output::Paint;
 use cli_output::tables::ranked_table;
 use serde::Serialize;
 
-const LEAST_PYTHON: [u32; 3] = [3, 9, 0];
+const MIN_PYTHON_VERSION: [u32; 3] = [3, 9, 0];
 /// Below this, packages and images soon do not fit.
-const LITTLE_DISK_MIB: u64 = 20 << 10;
+const LOW_DISK_MIB: u64 = 20 << 10;
 
 /// What was found on the node.
 #[derive(Debug, Clone)]
-pub struct Facts {
+pub struct NodeFacts {
     /// Version of a driver that answers, and how many devices it has.
     pub driver: Option<(String, usize)>,
     /// Why its devices cannot be used, and what to do.
-    pub driver_trouble: Option<String>,
+    pub driver_error: Option<String>,
     /// The kernel has loaded NVIDIA's module.
-    pub has_module: bool,
+    pub has_kernel_module: bool,
     /// GPUs on the bus of which nobody can make use, and why, as far as the driver says.
     pub missing_devices: usize,
-    pub unusable: Vec<Unusable>,
+    pub unusable: Vec<UnusableGpu>,
     /// GPUs without memory of their own.
     pub integrated: usize,
     /// GPUs wait for their NVSwitches.
     pub lacks_fabric: bool,
     /// What the engine is, or why none answers.
-    pub engine: Result<About, String>,
+    pub docker: Result<DaemonInfo, String>,
     pub toolkit: Option<String>,
     pub has_mps: bool,
     /// The agent's settings ask for it.
-    pub wants_mps: bool,
+    pub mps_enabled: bool,
     /// It is a service of this machine.
     pub is_installed: bool,
     /// That service has joined a cluster.
@@ -43,17 +43,17 @@ pub struct Facts {
     /// What runs without an image can do, which they should not.
     pub unconfined: Option<&'static str>,
     /// Environments can be made for what runs require.
-    pub has_environments: bool,
-    pub has_unified_control_groups: bool,
-    pub has_writable_control_groups: bool,
+    pub can_create_venvs: bool,
+    pub has_cgroup_v2: bool,
+    pub has_writable_cgroups: bool,
     pub disk_free_mib: Option<u64>,
     pub is_disk_full: bool,
     /// Whether the system says that its clock follows others.
-    pub is_clock_right: Option<bool>,
+    pub is_clock_synchronised: Option<bool>,
     /// It was off for so long that it has to join again.
-    pub has_left: bool,
+    pub is_certificate_expired: bool,
     /// By what name it has joined, where its settings say another.
-    pub joined_otherwise: Option<String>,
+    pub mismatched_name: Option<String>,
     /// Each coordinator's address, and why it was not reached.
     pub coordinators: Vec<(String, Option<String>)>,
     /// `active`, `failed`, …; absent without systemd.
@@ -91,7 +91,7 @@ fn good(what: &'static str, found: impl Into<String>) -> Finding {
     }
 }
 
-fn lacking(what: &'static str, found: impl Into<String>, fix: impl Into<String>) -> Finding {
+fn degraded(what: &'static str, found: impl Into<String>, fix: impl Into<String>) -> Finding {
     Finding {
         health: Health::Lacking,
         fix: fix.into(),
@@ -127,14 +127,14 @@ pub fn text(findings: &[Finding], paint: Paint) -> String {
 }
 
 /// Judges everything, in the order in which a person reads it.
-pub fn judge(facts: &Facts) -> Vec<Finding> {
+pub fn evaluate(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = vec![driver(facts)];
     findings.extend(devices(facts));
-    findings.push(engine(facts));
+    findings.push(docker(facts));
     findings.extend(isolation(facts));
     findings.extend([
         container_toolkit(facts),
-        control_groups(facts),
+        cgroups(facts),
         mps(facts),
         python(facts),
     ]);
@@ -146,17 +146,21 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-impl Facts {
+impl NodeFacts {
     fn has_devices(&self) -> bool {
         matches!(self.driver, Some((_, devices)) if devices > 0)
     }
 }
 
-fn driver(facts: &Facts) -> Finding {
-    if let Some(trouble) = &facts.driver_trouble {
-        return bad("driver", "cannot be used", trouble);
+fn driver(facts: &NodeFacts) -> Finding {
+    if let Some(error) = &facts.driver_error {
+        return bad("driver", "cannot be used", error);
     }
-    match (&facts.driver, facts.has_module, facts.missing_devices) {
+    match (
+        &facts.driver,
+        facts.has_kernel_module,
+        facts.missing_devices,
+    ) {
         (Some((version, devices)), ..) if *devices > 0 || !facts.unusable.is_empty() => {
             good("driver", format!("{version}, {devices} devices"))
         }
@@ -179,22 +183,22 @@ fn driver(facts: &Facts) -> Finding {
     }
 }
 
-fn devices(facts: &Facts) -> Vec<Finding> {
+fn devices(facts: &NodeFacts) -> Vec<Finding> {
     let has_devices = facts.has_devices();
-    let unusable = facts.unusable.iter().map(|one| match has_devices {
-        true => lacking("GPUs", &one.what, &one.remedy),
-        false => bad("GPUs", &one.what, &one.remedy),
+    let unusable = facts.unusable.iter().map(|device| match has_devices {
+        true => degraded("GPUs", &device.what, &device.remedy),
+        false => bad("GPUs", &device.what, &device.remedy),
     });
     let mut findings: Vec<Finding> = unusable.collect();
     if has_devices && facts.unusable.is_empty() && facts.missing_devices > 0 {
-        findings.push(lacking(
+        findings.push(degraded(
             "GPUs",
             format!("{} more are of no use", facts.missing_devices),
             "see dmesg and nvidia-smi: the driver does not offer them",
         ));
     }
     if facts.integrated > 0 {
-        findings.push(lacking(
+        findings.push(degraded(
             "GPUs",
             format!(
                 "{} integrated, with the memory of the machine",
@@ -213,43 +217,47 @@ fn devices(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn engine(facts: &Facts) -> Finding {
+fn docker(facts: &NodeFacts) -> Finding {
     let what = "container engine";
-    match &facts.engine {
-        Ok(engine) => match &engine.full_folder {
-            None => good(what, &engine.version),
+    match &facts.docker {
+        Ok(docker) => match &docker.full_folder {
+            None => good(what, &docker.version),
             Some(folder) => bad(
                 what,
                 format!(
                     "{}, and the disk with {} is nearly full",
-                    engine.version,
+                    docker.version,
                     folder.display()
                 ),
                 "free some: docker system prune",
             ),
         },
-        Err(why) => {
+        Err(error) => {
             let fix = "systemctl status docker; where there is no engine, install one";
             match facts.containers_only {
                 true => bad(
                     what,
-                    why,
+                    error,
                     format!("it takes containers alone, and can run nothing: {fix}"),
                 ),
-                false => lacking(what, why, format!("runs with --image go elsewhere: {fix}")),
+                false => degraded(
+                    what,
+                    error,
+                    format!("runs with --image go elsewhere: {fix}"),
+                ),
             }
         }
     }
 }
 
 /// What runs without an image can do here.
-fn isolation(facts: &Facts) -> Vec<Finding> {
+fn isolation(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if facts.is_shared && !facts.containers_only {
-        findings.push(lacking(
+        findings.push(degraded(
             "isolation",
             "runs without an image are processes of root here, which can read what others' have",
-            install::CONTAINERS_ONLY,
+            install::CONTAINERS_ONLY_HINT,
         ));
     }
     findings.push(match facts.unconfined {
@@ -257,7 +265,7 @@ fn isolation(facts: &Facts) -> Vec<Finding> {
             "files",
             "runs without an image are kept from the platform's own",
         ),
-        Some(what) => lacking(
+        Some(what) => degraded(
             "files",
             format!("runs without an image {what}"),
             "boot Linux 5.19 or later, with landlock in its lsm= setting; until then share this node by containers alone",
@@ -266,42 +274,42 @@ fn isolation(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn container_toolkit(facts: &Facts) -> Finding {
+fn container_toolkit(facts: &NodeFacts) -> Finding {
     let what = "container toolkit";
-    let version = facts.toolkit.as_deref().and_then(toolkit::version_in);
-    let shown = facts.toolkit.iter().flat_map(|text| text.lines()).next();
-    let shown = shown.unwrap_or("not found");
+    let version = facts.toolkit.as_deref().and_then(toolkit::parse_version);
+    let version_text = facts.toolkit.iter().flat_map(|text| text.lines()).next();
+    let version_text = version_text.unwrap_or("not found");
     let install = "install nvidia-container-toolkit 1.17.8 or later";
     match version {
-        _ if !facts.has_devices() => good(what, format!("{shown}; not needed without GPUs")),
-        Some(version) if version >= toolkit::SAFE => good(what, shown),
+        _ if !facts.has_devices() => good(what, format!("{version_text}; not needed without GPUs")),
+        Some(version) if version >= toolkit::MIN_SAFE_VERSION => good(what, version_text),
         // Without a container engine the toolkit is not needed.
-        _ if facts.engine.is_err() => lacking(what, shown, install),
-        None => bad(what, shown, install),
+        _ if facts.docker.is_err() => degraded(what, version_text, install),
+        None => bad(what, version_text, install),
         Some(_) => bad(
             what,
-            format!("{shown}, by which an image can take the node (CVE-2025-23266)"),
+            format!("{version_text}, by which an image can take the node (CVE-2025-23266)"),
             install,
         ),
     }
 }
 
-fn control_groups(facts: &Facts) -> Finding {
+fn cgroups(facts: &NodeFacts) -> Finding {
     let what = "control groups";
-    let version = match facts.has_unified_control_groups {
+    let version = match facts.has_cgroup_v2 {
         true => "version 2",
         false => "version 1",
     };
-    if !facts.has_writable_control_groups {
-        return lacking(
+    if !facts.has_writable_cgroups {
+        return degraded(
             what,
             format!("{version}, and not writable"),
             "runs without --image are held to no memory or processors: start the agent as root",
         );
     }
-    match facts.has_unified_control_groups || !facts.has_devices() {
+    match facts.has_cgroup_v2 || !facts.has_devices() {
         true => good(what, version),
-        false => lacking(
+        false => degraded(
             what,
             version,
             "GPU memory is held by watching alone: systemd.unified_cgroup_hierarchy=1",
@@ -309,8 +317,8 @@ fn control_groups(facts: &Facts) -> Finding {
     }
 }
 
-fn mps(facts: &Facts) -> Finding {
-    match (facts.has_mps, facts.wants_mps) {
+fn mps(facts: &NodeFacts) -> Finding {
+    match (facts.has_mps, facts.mps_enabled) {
         (true, true) => good("MPS", "there, and in use"),
         (true, false) => good(
             "MPS",
@@ -320,7 +328,7 @@ fn mps(facts: &Facts) -> Finding {
             "MPS",
             "not there; runs that share a GPU are held without it",
         ),
-        (false, true) => lacking(
+        (false, true) => degraded(
             "MPS",
             "not there, and the agent's settings ask for it",
             "install the part of the driver with nvidia-cuda-mps-control; until then runs are held without it",
@@ -328,46 +336,46 @@ fn mps(facts: &Facts) -> Finding {
     }
 }
 
-fn python(facts: &Facts) -> Finding {
-    let version = facts.python.as_deref().and_then(toolkit::version_in);
-    let shown = facts.python.as_deref().unwrap_or("not found");
-    if version.is_none_or(|version| version < LEAST_PYTHON) {
-        return lacking(
+fn python(facts: &NodeFacts) -> Finding {
+    let version = facts.python.as_deref().and_then(toolkit::parse_version);
+    let version_text = facts.python.as_deref().unwrap_or("not found");
+    if version.is_none_or(|version| version < MIN_PYTHON_VERSION) {
+        return degraded(
             "python",
-            shown,
+            version_text,
             "runs without --image need Python 3.9 or later: install python3 and python3-venv",
         );
     }
-    match facts.has_environments {
-        true => good("python", shown),
-        false => lacking(
+    match facts.can_create_venvs {
+        true => good("python", version_text),
+        false => degraded(
             "python",
-            format!("{shown}, without ensurepip"),
+            format!("{version_text}, without ensurepip"),
             "runs that require packages fail here: install python3-venv",
         ),
     }
 }
 
-fn disk(facts: &Facts) -> Option<Finding> {
+fn disk(facts: &NodeFacts) -> Option<Finding> {
     let free_mib = facts.disk_free_mib?;
     let found = format!("{} GiB free", free_mib >> 10);
     let fix = "free some: docker system prune; or mount a larger disk at the agent's folder";
     Some(match free_mib {
         _ if facts.is_disk_full => bad("disk", found, fix),
-        0..LITTLE_DISK_MIB => lacking("disk", found, fix),
+        0..LOW_DISK_MIB => degraded("disk", found, fix),
         _ => good("disk", found),
     })
 }
 
-fn clock(facts: &Facts) -> Finding {
-    match facts.is_clock_right {
+fn clock(facts: &NodeFacts) -> Finding {
+    match facts.is_clock_synchronised {
         Some(true) => good("clock", "synchronised"),
-        Some(false) => lacking(
+        Some(false) => degraded(
             "clock",
             "not synchronised",
             "logs and metrics are told with its time: timedatectl set-ntp true, or see chronyc sources",
         ),
-        None => lacking(
+        None => degraded(
             "clock",
             "nothing here says whether it is right",
             "logs and metrics are told with its time: install chrony or systemd-timesyncd",
@@ -375,16 +383,16 @@ fn clock(facts: &Facts) -> Finding {
     }
 }
 
-fn membership(facts: &Facts) -> Vec<Finding> {
+fn membership(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if facts.has_left {
+    if facts.is_certificate_expired {
         findings.push(bad(
             "membership",
             "its certificate has ended, for the node was off for over a day",
             "join again: platform agent install --join-file -",
         ));
     }
-    if let Some(name) = &facts.joined_otherwise {
+    if let Some(name) = &facts.mismatched_name {
         findings.push(bad(
             "membership",
             format!("it has joined as {name}, and its settings say otherwise"),
@@ -394,24 +402,29 @@ fn membership(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn coordinators(facts: &Facts) -> Vec<Finding> {
+fn coordinators(facts: &NodeFacts) -> Vec<Finding> {
     if facts.coordinators.is_empty() {
         let fix = "platform agent install --url URL --join-file -";
-        return vec![lacking("coordinators", "none known", fix)];
+        return vec![degraded("coordinators", "none known", fix)];
     }
-    let is_any_reached = facts.coordinators.iter().any(|(_, why)| why.is_none());
+    let is_any_reachable = facts.coordinators.iter().any(|(_, error)| error.is_none());
     let fix = "is it up, and does a firewall let this node through?";
-    let each = facts.coordinators.iter().map(|(address, why)| match why {
-        None => good("coordinator", address),
-        // One coordinator that answers is enough.
-        Some(why) if is_any_reached => lacking("coordinator", format!("{address}: {why}"), fix),
-        Some(why) => bad("coordinator", format!("{address}: {why}"), fix),
-    });
-    each.collect()
+    let findings = facts
+        .coordinators
+        .iter()
+        .map(|(address, error)| match error {
+            None => good("coordinator", address),
+            // One coordinator that answers is enough.
+            Some(error) if is_any_reachable => {
+                degraded("coordinator", format!("{address}: {error}"), fix)
+            }
+            Some(error) => bad("coordinator", format!("{address}: {error}"), fix),
+        });
+    findings.collect()
 }
 
 /// The agent's service, and the one that holds its runs.
-fn service(facts: &Facts) -> Vec<Finding> {
+fn service(facts: &NodeFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     match facts.service.as_deref() {
         None => {}
@@ -423,10 +436,10 @@ fn service(facts: &Facts) -> Vec<Finding> {
         Some(state) => findings.push(bad("service", state, "journalctl -u platform-agent -n 50")),
     }
     if facts.has_old_watchdog {
-        findings.push(lacking(
+        findings.push(degraded(
             "watchdog",
             "it holds runs with the program of before an upgrade",
-            install::RENEW_WATCHDOG,
+            install::RESTART_WATCHDOG_HINT,
         ));
     }
     findings

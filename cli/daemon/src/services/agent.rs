@@ -1,9 +1,9 @@
 //! `platform agent`: the agent of this node, for a coordinator elsewhere.
 
 use crate::args::Agent;
-use crate::startup::{log, metrics, stop_on_signal};
+use crate::startup::{init_logging, init_metrics, stop_on_signal};
 use crate::systemd::{self, Reload};
-use agent::Standing;
+use agent::AgentAuth;
 use agent::membership::JoinError;
 use cli_client::{Global, config};
 use cli_output::failure::{Failure, Outcome, exit};
@@ -12,19 +12,19 @@ use std::path::Path;
 
 /// Starts an agent and stays until asked to stop.
 pub async fn run(global: &Global, printer: &Printer, args: Agent) -> Outcome {
-    log(printer, &args.logging)?;
+    init_logging(printer, &args.logging)?;
     let data = config::data_folder(args.data, "agent")?;
     let token = join_token(printer, args.join, args.join_file.as_deref())?;
     args.node.check()?;
     let shutdown = stop_on_signal()?;
     let reload = Reload::on_hangup(shutdown.clone())?;
-    let (url, standing) = standing(global, token, &data).await?;
-    let mut config = args.node.agent(&url, standing, &data)?;
+    let (url, credentials) = resolve_credentials(global, token, &data).await?;
+    let mut config = args.node.agent_config(&url, credentials, &data)?;
     config.serve_address = args.serve;
-    config.alive = systemd::alive;
-    config.start_anew = Some(systemd::start_anew);
+    config.notify_alive = systemd::notify_alive;
+    config.restart = Some(systemd::request_restart);
     if config.metrics.is_some() {
-        metrics()?;
+        init_metrics()?;
     }
     printer.note(&format!(
         "the agent of {} works for {url}\n  data  {}",
@@ -34,7 +34,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Agent) -> Outcome {
     agent::run(config, shutdown)
         .await
         .map_err(|error| Failure::error(error.to_string()))?;
-    reload.begin()?;
+    reload.exec_if_requested()?;
     printer.note(
         "stopped; its runs go on until the node's lease ends: the next `platform agent` adopts them \
          if it is there before",
@@ -48,35 +48,35 @@ pub fn join_token(
     given: Option<String>,
     file: Option<&Path>,
 ) -> Result<Option<String>, Failure> {
-    let read = file.map(|file| terminal::secret_in(printer, file, "join token"));
+    let read = file.map(|file| terminal::read_secret_file(printer, file, "join token"));
     Ok(read.transpose()?.or(given))
 }
 
 /// The coordinators' URLs and the agent's credentials. `client.json` is not read: its token belongs to a person.
-async fn standing(
+async fn resolve_credentials(
     global: &Global,
     join_token: Option<String>,
     data: &Path,
-) -> Result<(String, Standing), Failure> {
+) -> Result<(String, AgentAuth), Failure> {
     if let Some(token) = join_token {
-        let url = global.url.as_deref().ok_or_else(lacks_its_way)?;
+        let url = global.url.as_deref().ok_or_else(missing_connection_error)?;
         join(url, &token, data).await?;
     }
     if global.token.is_none()
         && let Some(member) =
             agent::membership::load(data).map_err(|error| Failure::error(error.to_string()))?
     {
-        return Ok((member.urls(), Standing::Certificate(member)));
+        return Ok((member.urls(), AgentAuth::Certificate(member)));
     }
     let (Some(url), Some(token)) = (global.url.as_deref(), global.token.as_deref()) else {
-        return Err(lacks_its_way());
+        return Err(missing_connection_error());
     };
     let endpoint = config::endpoint(Some(url), Some(token), None)?;
-    Ok((endpoint.url, Standing::Token(endpoint.token)))
+    Ok((endpoint.url, AgentAuth::Token(endpoint.token)))
 }
 
 /// The failure when neither flags nor a membership say where the coordinators are.
-pub fn lacks_its_way() -> Failure {
+pub fn missing_connection_error() -> Failure {
     Failure::usage("an agent needs --url and --join, or on the coordinator's own machine --token")
         .hint("platform cluster token --role agent --node NAME")
 }
@@ -88,25 +88,27 @@ pub async fn join(urls: &str, token: &str, data: &Path) -> Result<(), Failure> {
         Failure::usage("this is no join token, or a part of one")
             .allowed("plj_…, as `platform cluster token --role agent` prints it")
     })?;
-    let mut silent = lacks_its_way();
+    let mut last_error = missing_connection_error();
     for url in urls.split(',').map(str::trim) {
         let address = url.trim_start_matches("https://").trim_end_matches('/');
         match agent::membership::join(data, address, &token).await {
             Ok(()) => return Ok(()),
-            Err(error) => silent = silence(error)?,
+            Err(error) => last_error = classify_join_error(error)?,
         }
     }
-    Err(silent)
+    Err(last_error)
 }
 
 /// Whether to try the next coordinator (`Ok`, with why this one failed) or to give up (`Err`).
-fn silence(error: JoinError) -> Result<Failure, Failure> {
+fn classify_join_error(error: JoinError) -> Result<Failure, Failure> {
     match error {
         // A coordinator without a leader answers `unavailable`; another one may still admit the node.
-        JoinError::Refused(body) if body.code != "unavailable" => Err(Failure::from_server(*body)),
+        JoinError::Rejected(body) if body.code != "unavailable" => Err(Failure::from_server(*body)),
         // The node was admitted, which used up the token: another coordinator would refuse it.
         JoinError::Storage { .. } => Err(Failure::error(error.to_string())),
-        JoinError::Refused(_) | JoinError::Failed(_) => Ok(Failure::unavailable(error.to_string())),
+        JoinError::Rejected(_) | JoinError::Failed(_) => {
+            Ok(Failure::unavailable(error.to_string()))
+        }
     }
 }
 
@@ -116,15 +118,15 @@ mod tests {
     use platform_proto::http::ErrorBody;
 
     #[test]
-    fn a_coordinator_that_is_cut_off_does_not_say_no_for_the_others() {
-        let answer = |code: &str| {
+    fn join_tries_next_coordinator_when_one_is_unavailable() {
+        let classify = |code: &str| {
             let body = ErrorBody {
                 code: code.to_owned(),
                 ..ErrorBody::default()
             };
-            silence(JoinError::Refused(Box::new(body))).map_err(|failure| failure.exit)
+            classify_join_error(JoinError::Rejected(Box::new(body))).map_err(|failure| failure.exit)
         };
-        assert!(answer("unavailable").is_ok());
-        assert_eq!(answer("refused"), Err(exit::REFUSED));
+        assert!(classify("unavailable").is_ok());
+        assert_eq!(classify("refused"), Err(exit::REFUSED));
     }
 }

@@ -1,11 +1,12 @@
 //! `platform coordinator`: the coordinator without an agent, alone on its machine or one of a cluster.
 
-use crate::args::{Coordinator, First};
+use crate::args::{Bootstrap, Coordinator};
 use crate::lock;
 use crate::startup::{
-    certificate, check_loopback, database, local_user, log, metrics, not_started, stop_on_signal,
+    check_loopback, coordinator_error, init_logging, init_metrics, load_certificate, local_user,
+    parse_database, stop_on_signal,
 };
-use crate::systemd::{Reload, stay_alive};
+use crate::systemd::{Reload, run_watchdog};
 use cli_client::Global;
 use cli_client::config::{self, ClientFile, write_client_file};
 use cli_output::Printer;
@@ -17,39 +18,39 @@ use std::path::Path;
 
 const DEFAULT_PORT: u16 = 7477;
 
-const NO_DATABASE: &str = "\
+const LOCAL_DATABASE_WARNING: &str = "\
 warning: this coordinator keeps experiments and books in a database of its own, and after a failover the next
 leader lacks them
   hint: start every coordinator with the same --database: see \"Three coordinators\" in docs/install.md";
 
 /// Starts a coordinator and stays until asked to stop.
 pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outcome {
-    log(printer, &args.logging)?;
+    init_logging(printer, &args.logging)?;
     let home = config::home()?;
     let data = config::data_folder(args.data, "coordinator")?;
-    let database = database(args.database.as_deref())?;
+    let database = parse_database(args.database.as_deref())?;
     let has_database = database.is_some();
-    let mut held = lock::take(&data)?;
+    let mut folder_lock = lock::acquire(&data)?;
     let is_member_already = args.first.is_none();
     let member = match args.first {
-        None => Member::load(&data).map_err(not_a_member)?,
-        Some(First::Init { address }) => {
-            Some(Member::found(&data, &address).map_err(not_a_member)?)
+        None => Member::load(&data).map_err(membership_error)?,
+        Some(Bootstrap::Init { address }) => {
+            Some(Member::bootstrap(&data, &address).map_err(membership_error)?)
         }
-        Some(First::Join { at, address }) => {
+        Some(Bootstrap::Join { at, address }) => {
             let token = global.token.as_deref().unwrap_or_default();
             let token = token.parse().map_err(|()| {
                 Failure::usage("--token is no join token, or a part of one")
                     .allowed("plj_…, as `platform cluster token --role coordinator` prints it")
             })?;
             let joined = Member::join(&data, &at, &token, &address).await;
-            Some(joined.map_err(not_a_member)?)
+            Some(joined.map_err(membership_error)?)
         }
     };
     let listen = args
         .listen
         .unwrap_or_else(|| default_listen(member.as_ref()));
-    let certificate = certificate(args.certificate.as_deref(), args.key.as_deref())?;
+    let certificate = load_certificate(args.certificate.as_deref(), args.key.as_deref())?;
     if member.is_none() {
         check_loopback("--listen", listen)?;
         if certificate.is_some() {
@@ -70,16 +71,18 @@ pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outco
         certificate,
         lease: args.lease,
         local_user: local_user(),
-        metrics: Some(metrics()?),
+        metrics: Some(init_metrics()?),
     };
     let coordinator = coordinator::start(config, shutdown.clone())
         .await
-        .map_err(not_started)?;
+        .map_err(coordinator_error)?;
     let url = match &member {
-        Some(member) => format!("https://{}", member.card.address),
+        Some(member) => format!("https://{}", member.info.address),
         None => format!("http://{}", coordinator.address),
     };
-    held.say(&url).map_err(on_path("write", &data))?;
+    folder_lock
+        .record_holder(&url)
+        .map_err(on_path("write", &data))?;
     let client = match &coordinator.admin_token {
         Some(token) => {
             let client = ClientFile {
@@ -87,7 +90,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outco
                 token: token.clone(),
                 authority: member
                     .as_ref()
-                    .map(|member| member.authority.certificate_pem().to_owned()),
+                    .map(|member| member.ca.certificate_pem().to_owned()),
             };
             Some(write_client_file(&home, &client)?)
         }
@@ -98,33 +101,33 @@ pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outco
             "url": url,
             "data": data,
             "client": client,
-            "coordinator": member.as_ref().map(|member| member.card.id),
+            "coordinator": member.as_ref().map(|member| member.info.id),
         }))?;
     } else {
         printer.text(&ready_text(&url, &data, client.as_deref(), member.as_ref()));
         if member.is_some() && !has_database {
-            printer.note(NO_DATABASE);
+            printer.note(LOCAL_DATABASE_WARNING);
         }
     }
-    let ended = stay(printer, coordinator, shutdown).await?;
+    let exit_code = wait_for_shutdown(printer, coordinator, shutdown).await?;
     if let Some(reload) = reload {
-        reload.begin()?;
+        reload.exec_if_requested()?;
     }
-    Ok(ended)
+    Ok(exit_code)
 }
 
-async fn stay(
+async fn wait_for_shutdown(
     printer: &Printer,
     coordinator: coordinator::Coordinator,
     shutdown: tokio_util::sync::CancellationToken,
 ) -> Outcome {
-    let alive = stay_alive(|| {
+    let watchdog = run_watchdog(|| {
         // Blocks when the state cannot be read, so that the service manager restarts the process.
         coordinator.live_runs();
     });
-    let _ = shutdown.run_until_cancelled(alive).await;
+    let _ = shutdown.run_until_cancelled(watchdog).await;
     let live = coordinator.live_runs();
-    coordinator.wait().await.map_err(not_started)?;
+    coordinator.wait().await.map_err(coordinator_error)?;
     printer.note(&format!(
         "stopped; {live} runs go on with their agents until the leases end"
     ));
@@ -133,7 +136,7 @@ async fn stay(
 
 /// A member of a cluster answers on every interface, at the port by which it is known.
 fn default_listen(member: Option<&Member>) -> SocketAddr {
-    let port = member.and_then(|member| member.card.address.rsplit_once(':')?.1.parse().ok());
+    let port = member.and_then(|member| member.info.address.rsplit_once(':')?.1.parse().ok());
     match port {
         Some(port) => (Ipv4Addr::UNSPECIFIED, port).into(),
         None => (Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(),
@@ -156,22 +159,22 @@ fn ready_text(url: &str, data: &Path, client: Option<&Path>, member: Option<&Mem
              platform cluster status\n  \
              platform cluster token --role coordinator             lets one more coordinator join\n  \
              platform cluster token --role agent --node NAME       lets the agent of a node join\n",
-            member.card.id
+            member.info.id
         ),
     }
 }
 
-fn not_a_member(error: MemberError) -> Failure {
+fn membership_error(error: MemberError) -> Failure {
     match error {
-        MemberError::Join(platform_transport::CallError::Refused(body)) => {
+        MemberError::Join(platform_transport::CallError::Rejected(body)) => {
             Failure::from_server(*body)
         }
         MemberError::Exists { .. } => Failure::error(error.to_string())
             .hint("start it with: platform coordinator --data DIR"),
-        MemberError::Alone { .. } => Failure::error(error.to_string()).hint(
+        MemberError::Standalone { .. } => Failure::error(error.to_string()).hint(
             "name another folder with --data, or take its state along: platform cluster snapshot save, then restore",
         ),
-        MemberError::Forgotten { id, .. } => Failure::error(error.to_string()).hint(format!(
+        MemberError::LogMissing { id, .. } => Failure::error(error.to_string()).hint(format!(
             "platform cluster remove {id}, then join as a new one with an empty folder"
         )),
         error => Failure::error(error.to_string()),

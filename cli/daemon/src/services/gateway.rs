@@ -1,9 +1,9 @@
 //! `platform gateway`, and the gateway of `platform up`.
 
 use crate::args::Gateway;
-use crate::startup::{certificate, gateway_not_started, log, stop_on_signal};
-use crate::systemd::{Reload, stay_alive};
-use cli_client::{Global, fetch_authority};
+use crate::startup::{gateway_error, init_logging, load_certificate, stop_on_signal};
+use crate::systemd::{Reload, run_watchdog};
+use cli_client::{Global, fetch_ca_certificate};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
 use gateway::{GatewayConfig, GatewayError};
@@ -12,22 +12,22 @@ use std::net::{Ipv4Addr, SocketAddr};
 use tokio_util::sync::CancellationToken;
 
 /// Port on which models are served unless --serve names another.
-const USUAL_PORT: u16 = 7480;
+const DEFAULT_PORT: u16 = 7480;
 
 /// Starts a gateway and stays until asked to stop.
 pub async fn run(global: &Global, printer: &Printer, args: Gateway) -> Outcome {
-    log(printer, &args.logging)?;
+    init_logging(printer, &args.logging)?;
     let endpoint = global.endpoint()?;
     let shutdown = stop_on_signal()?;
     let reload = Reload::on_hangup(shutdown.clone())?;
-    let certificate = certificate(args.certificate.as_deref(), args.key.as_deref())?;
+    let certificate = load_certificate(args.certificate.as_deref(), args.key.as_deref())?;
     let authority = match args.authority {
-        Some(fingerprint) => Some(fetch_authority(&endpoint.url, &fingerprint).await?),
-        None => endpoint.authority,
+        Some(fingerprint) => Some(fetch_ca_certificate(&endpoint.url, &fingerprint).await?),
+        None => endpoint.ca_pem,
     };
     let public_url = args.public_url.as_deref();
     let config = GatewayConfig {
-        authority,
+        ca_pem: authority,
         public_url: public_url.map(|url| url.trim_end_matches('/').to_owned()),
         certificate,
         requests_per_second: args.requests_per_second,
@@ -36,18 +36,18 @@ pub async fn run(global: &Global, printer: &Printer, args: Gateway) -> Outcome {
     };
     let gateway = gateway::start(config, shutdown)
         .await
-        .map_err(gateway_not_started)?;
+        .map_err(gateway_error)?;
     printer.note(&format!("the gateway serves models at {}", gateway.address));
     tokio::select! {
         () = gateway.wait() => {}
-        () = stay_alive(|| ()) => {}
+        () = run_watchdog(|| ()) => {}
     }
-    reload.begin()?;
+    reload.exec_if_requested()?;
     Ok(exit::DONE)
 }
 
 /// The gateway of a platform in one process.
-pub async fn beside(
+pub async fn start_embedded(
     coordinator_url: &str,
     token: &str,
     listen: Option<SocketAddr>,
@@ -57,8 +57,8 @@ pub async fn beside(
         let config = GatewayConfig::new(listen, coordinator_url.to_owned(), token.to_owned());
         gateway::start(config, shutdown.clone())
     };
-    let usual = SocketAddr::from((Ipv4Addr::LOCALHOST, USUAL_PORT));
-    let started = match (start(listen.unwrap_or(usual)).await, listen) {
+    let default_address = SocketAddr::from((Ipv4Addr::LOCALHOST, DEFAULT_PORT));
+    let started = match (start(listen.unwrap_or(default_address)).await, listen) {
         // Another platform on this machine uses the default port.
         (Err(GatewayError::Listen { source, .. }), None)
             if source.kind() == ErrorKind::AddrInUse =>
@@ -67,5 +67,5 @@ pub async fn beside(
         }
         (started, _) => started,
     };
-    started.map_err(gateway_not_started)
+    started.map_err(gateway_error)
 }

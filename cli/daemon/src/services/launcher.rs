@@ -1,7 +1,7 @@
 //! `platform launcher`: the small process that holds workloads while an agent restarts. It starts no runtime and no
 //! other thread.
 
-use crate::systemd::alive;
+use crate::systemd::notify_alive;
 use clap::Args;
 use cli_output::failure::{Outcome, exit};
 use std::path::PathBuf;
@@ -20,8 +20,8 @@ pub struct Launcher {
 
 /// Holds workloads until its agent needs it no more.
 pub fn run(args: &Launcher) -> Outcome {
-    let ended = agent::launcher::main(&args.socket, args.service.then_some(alive));
-    Ok(if ended == ExitCode::SUCCESS {
+    let status = agent::launcher::main(&args.socket, args.service.then_some(notify_alive));
+    Ok(if status == ExitCode::SUCCESS {
         exit::DONE
     } else {
         exit::ERROR

@@ -2,10 +2,12 @@
 //! over loopback as a remote one would: the same code on one machine and on many.
 
 use super::gateway;
-use crate::args::{self, Logging, Node};
+use crate::args::{self, LoggingArgs, NodeArgs};
 use crate::lock;
-use crate::startup::{check_loopback, local_user, log, metrics, not_started, stop_on_signal};
-use agent::CoordinatorWithin;
+use crate::startup::{
+    check_loopback, coordinator_error, init_logging, init_metrics, local_user, stop_on_signal,
+};
+use agent::EmbeddedCoordinator;
 use clap::Args;
 use cli_client::config::{self, ClientFile, Endpoint, write_client_file};
 use cli_client::{Client, escape};
@@ -21,9 +23,9 @@ use std::time::{Duration, Instant};
 
 /// An agent that has not joined by then is still starting (a driver may take half a minute); the
 /// platform answers meanwhile.
-const NODE_WITHIN: Duration = Duration::from_secs(40);
+const NODE_JOIN_TIMEOUT: Duration = Duration::from_secs(40);
 /// Workloads outlive the agent, so nothing is lost by not waiting longer for it.
-const AGENT_STOPS_WITHIN: Duration = Duration::from_secs(5);
+const AGENT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -56,24 +58,24 @@ pub struct Up {
     pub serve: Option<SocketAddr>,
     /// The node.
     #[command(flatten)]
-    pub node: Node,
+    pub node: NodeArgs,
     /// How long a node may be unheard before its runs are stopped there and started elsewhere: 2s to 1h
     #[arg(long, value_name = "TIME", value_parser = args::lease, default_value = "30s")]
     pub lease: Duration,
     /// How to log.
     #[command(flatten)]
-    pub logging: Logging,
+    pub logging: LoggingArgs,
 }
 
 /// Starts everything and stays until asked to stop.
 pub async fn run(printer: &Printer, args: Up) -> Outcome {
-    log(printer, &args.logging)?;
+    init_logging(printer, &args.logging)?;
     let home = config::home()?;
     args.node.check()?;
     check_loopback("--listen", args.listen)?;
     let data = args.data.unwrap_or_else(|| home.join("data"));
     reject_coordinator_folder(&data)?;
-    let mut held = lock::take(&data)?;
+    let mut folder_lock = lock::acquire(&data)?;
     let data = data.canonicalize().map_err(on_path("open", &data))?;
     let shutdown = stop_on_signal()?;
     let config = CoordinatorConfig {
@@ -83,16 +85,18 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
         certificate: None,
         lease: args.lease,
         local_user: local_user(),
-        metrics: Some(metrics()?),
+        metrics: Some(init_metrics()?),
     };
     // The coordinator must still run when the agent sends its last report, so it is cancelled separately.
-    let coordinator_stops = tokio_util::sync::CancellationToken::new();
-    let coordinator_within = CoordinatorWithin::about_to_start(args.lease);
-    let coordinator = coordinator::start(config, coordinator_stops.clone())
+    let coordinator_shutdown = tokio_util::sync::CancellationToken::new();
+    let coordinator_within = EmbeddedCoordinator::starting_now(args.lease);
+    let coordinator = coordinator::start(config, coordinator_shutdown.clone())
         .await
-        .map_err(not_started)?;
+        .map_err(coordinator_error)?;
     let url = format!("http://{}", coordinator.address);
-    held.say(&url).map_err(on_path("write", &data))?;
+    folder_lock
+        .record_holder(&url)
+        .map_err(on_path("write", &data))?;
     let (Some(admin_token), Some(agent_token), Some(gateway_token)) = (
         &coordinator.admin_token,
         &coordinator.agent_token,
@@ -105,30 +109,33 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
         .hint("start it with: platform coordinator --data DIR"));
     };
     let agent_data = data.join("agent");
-    let mut config = args.node.agent(&url, agent_token.as_str(), &agent_data)?;
-    config.coordinator_within = Some(coordinator_within);
+    let mut config = args
+        .node
+        .agent_config(&url, agent_token.as_str(), &agent_data)?;
+    config.embedded_coordinator = Some(coordinator_within);
     config.owner = Some(local_user());
     config.binds.private.push(data.clone());
     config.binds.check().map_err(Failure::usage)?;
     let name = config.node.clone();
     let mut agent = tokio::spawn(agent::run(config, shutdown.clone()));
-    let gateway = gateway::beside(&url, gateway_token, args.serve, shutdown.clone()).await?;
-    let (client, client_path) = own_client(&home, &url, admin_token)?;
+    let gateway =
+        gateway::start_embedded(&url, gateway_token, args.serve, shutdown.clone()).await?;
+    let (client, client_path) = admin_client(&home, &url, admin_token)?;
     let node = tokio::select! {
         biased;
         () = shutdown.cancelled() => None,
-        node = joined(&client, &name) => node,
+        node = wait_for_node(&client, &name) => node,
         ended = &mut agent => {
             let failure = agent_failure(ended);
-            coordinator_stops.cancel();
-            coordinator.wait().await.map_err(not_started)?;
+            coordinator_shutdown.cancel();
+            coordinator.wait().await.map_err(coordinator_error)?;
             return Err(failure);
         }
     };
     if !shutdown.is_cancelled() {
-        let serves = format!("http://{}", gateway.address);
-        let addresses = (url.as_str(), serves.as_str());
-        ready(
+        let gateway_url = format!("http://{}", gateway.address);
+        let addresses = (url.as_str(), gateway_url.as_str());
+        print_ready(
             printer,
             addresses,
             node.as_ref(),
@@ -145,12 +152,12 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
     };
     shutdown.cancel();
     if failed.is_none() {
-        let _ = tokio::time::timeout(AGENT_STOPS_WITHIN, &mut agent).await;
+        let _ = tokio::time::timeout(AGENT_STOP_TIMEOUT, &mut agent).await;
     }
     gateway.wait().await;
     let live = coordinator.live_runs();
-    coordinator_stops.cancel();
-    coordinator.wait().await.map_err(not_started)?;
+    coordinator_shutdown.cancel();
+    coordinator.wait().await.map_err(coordinator_error)?;
     if let Some(failure) = failed {
         return Err(failure);
     }
@@ -179,7 +186,7 @@ fn reject_coordinator_folder(data: &std::path::Path) -> Result<(), Failure> {
 }
 
 /// A client for whoever started the platform, and the file by which other commands find it.
-fn own_client(home: &Path, url: &str, token: &str) -> Result<(Client, PathBuf), Failure> {
+fn admin_client(home: &Path, url: &str, token: &str) -> Result<(Client, PathBuf), Failure> {
     let file = ClientFile {
         url: url.to_owned(),
         token: token.to_owned(),
@@ -189,7 +196,7 @@ fn own_client(home: &Path, url: &str, token: &str) -> Result<(Client, PathBuf), 
     let client = Client::new(Endpoint {
         url: file.url,
         token: file.token,
-        authority: None,
+        ca_pem: None,
     })?;
     Ok((client, path))
 }
@@ -203,8 +210,8 @@ fn agent_failure(ended: Result<Result<(), agent::AgentError>, tokio::task::JoinE
 }
 
 /// The node as the coordinator sees it, once it has joined.
-async fn joined(client: &Client, node: &str) -> Option<NodeView> {
-    let deadline = Instant::now() + NODE_WITHIN;
+async fn wait_for_node(client: &Client, node: &str) -> Option<NodeView> {
+    let deadline = Instant::now() + NODE_JOIN_TIMEOUT;
     let path = format!("/v1/nodes/{}", escape(node));
     while Instant::now() < deadline {
         if let Ok(view) = client.get::<NodeView>(&path).await
@@ -217,9 +224,9 @@ async fn joined(client: &Client, node: &str) -> Option<NodeView> {
     None
 }
 
-fn ready(
+fn print_ready(
     printer: &Printer,
-    (url, serves): (&str, &str),
+    (url, gateway_url): (&str, &str),
     node: Option<&NodeView>,
     pool: &str,
     data: &Path,
@@ -227,11 +234,11 @@ fn ready(
 ) -> Result<(), Failure> {
     if printer.json {
         return printer.event(
-            &serde_json::json!({ "url": url, "serves": serves, "data": data, "client": client, "node": node }),
+            &serde_json::json!({ "url": url, "serves": gateway_url, "data": data, "client": client, "node": node }),
         );
     }
     printer.text(&ready_text(
-        (url, serves),
+        (url, gateway_url),
         node,
         pool,
         &data.display().to_string(),
@@ -243,7 +250,7 @@ fn ready(
 
 /// The first thing a new user reads.
 fn ready_text(
-    (url, serves): (&str, &str),
+    (url, gateway_url): (&str, &str),
     node: Option<&NodeView>,
     pool: &str,
     data: &str,
@@ -262,7 +269,7 @@ fn ready_text(
         ("node", name),
         ("data", data.to_owned()),
         ("token", format!("in {client}")),
-        ("models", format!("served at {serves}")),
+        ("models", format!("served at {gateway_url}")),
     ]);
     let head: String = head.lines().map(|line| format!("  {line}\n")).collect();
     format!(
@@ -282,7 +289,7 @@ fn devices_text(node: &NodeView) -> String {
     if models.is_empty() {
         return "none; `platform up --devices 8xA100-80G` simulates some".to_owned();
     }
-    let shown: Vec<String> = models
+    let groups: Vec<String> = models
         .iter()
         .map(|((model, simulated), count)| {
             format!(
@@ -292,7 +299,7 @@ fn devices_text(node: &NodeView) -> String {
             )
         })
         .collect();
-    shown.join(", ")
+    groups.join(", ")
 }
 
 #[cfg(test)]

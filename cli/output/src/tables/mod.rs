@@ -1,6 +1,6 @@
 //! Tables for people. Columns by two spaces, no lines: they read well and cut well.
 
-use super::layout::{self, GAP, KEY, wrap};
+use super::layout::{self, GAP, KEY_RANK, wrap};
 use super::paint::{Paint, state_colour};
 use comfy_table::{Attribute, Cell, Color, ContentArrangement, Table, presets};
 
@@ -10,7 +10,7 @@ const RESET: &str = "\x1b[0m";
 /// A table whose columns become less important from left to right. Empty cells show `-`. A column headed `state` is
 /// coloured by its value.
 pub fn table(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
-    let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY..).collect();
+    let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY_RANK..).collect();
     ranked_table(&ranked, rows, paint)
 }
 
@@ -23,7 +23,7 @@ pub fn ranked_table(heading: &[(&str, usize)], rows: Vec<Vec<String>>, paint: Pa
 /// A [`table`] whose columns are named by values, which keep their case.
 pub fn table_of_values(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
     let titles = heading.iter().map(|title| (*title).to_owned());
-    let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY..).collect();
+    let ranked: Vec<(&str, usize)> = heading.iter().copied().zip(KEY_RANK..).collect();
     render(titles.collect(), &ranked, rows, paint)
 }
 
@@ -31,12 +31,12 @@ pub fn table_of_values(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -
 /// without one of them, so a terminal that is too narrow gets one table for each item.
 pub fn side_by_side(heading: &[&str], rows: Vec<Vec<String>>, paint: Paint) -> String {
     let titles: Vec<String> = heading.iter().map(|title| (*title).to_owned()).collect();
-    if !widths(&titles, &rows, KEY.., paint).contains(&None) {
+    if !widths(&titles, &rows, KEY_RANK.., paint).contains(&None) {
         return table_of_values(heading, rows, paint);
     }
     let item = |index: usize| {
         let pick = |row: &Vec<String>| vec![row[0].clone(), row[index].clone()];
-        let both = [(heading[0], KEY), (heading[index], KEY)];
+        let both = [(heading[0], KEY_RANK), (heading[index], KEY_RANK)];
         render(pick(&titles), &both, rows.iter().map(pick).collect(), paint)
     };
     (1..heading.len()).map(item).collect::<Vec<_>>().join("\n")
@@ -107,11 +107,11 @@ fn render(
             })
         }));
     }
-    let shown = widths.iter().flatten().count();
+    let visible = widths.iter().flatten().count();
     for (index, column) in table.column_iter_mut().enumerate() {
-        column.set_padding((0, if index + 1 == shown { 0 } else { GAP }));
+        column.set_padding((0, if index + 1 == visible { 0 } else { GAP }));
     }
-    let mut text = trimmed(&table.to_string());
+    let mut text = trim_line_ends(&table.to_string());
 
     let hidden = titles.iter().zip(&widths);
     let hidden: Vec<&str> = hidden
@@ -157,7 +157,7 @@ pub fn indented(text: &str) -> String {
 }
 
 /// Removes the padding at the end of each line, also where it is inside a colour.
-fn trimmed(text: &str) -> String {
+fn trim_line_ends(text: &str) -> String {
     let line = |line: &str| match line.strip_suffix(RESET) {
         Some(line) => format!("{}{RESET}\n", line.trim_end()),
         None => format!("{}\n", line.trim_end()),
@@ -192,7 +192,7 @@ pub fn csv_cell(text: &str) -> String {
 }
 
 /// Text that stays text in HTML and SVG.
-pub fn markup(text: &str) -> String {
+pub fn escape_markup(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")

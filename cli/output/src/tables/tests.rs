@@ -17,7 +17,7 @@ fn rows<const N: usize>(rows: &[[&str; N]]) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn hides_the_highest_rank_first_and_says_so() {
+fn hides_highest_rank_first_and_lists_hidden_columns() {
     let heading = [("run", 0), ("tags", 3), ("name", 1), ("started", 2)];
     let rows = rows(&[["run-1", "project=ranking", "nightly-reranker", "12m ago"]]);
     let at = |columns| ranked_table(&heading, rows.clone(), terminal(columns));
@@ -34,7 +34,7 @@ fn hides_the_highest_rank_first_and_says_so() {
 }
 
 #[test]
-fn a_value_wider_than_the_terminal_does_not_widen_other_rows() {
+fn oversized_value_does_not_widen_other_rows() {
     let path = "/data".repeat(10);
     let rows = rows(&[["path", &path], ["note", "one two three four five six"]]);
     assert_eq!(
@@ -44,7 +44,7 @@ fn a_value_wider_than_the_terminal_does_not_widen_other_rows() {
 }
 
 #[test]
-fn a_comparison_that_does_not_fit_shows_every_item_in_its_own_table() {
+fn narrow_comparison_uses_one_table_per_item() {
     let heading = ["", "run-1", "run-2"];
     let rows = rows(&[["model", "distilbert-base", "roberta-base"]]);
     let at = |columns| side_by_side(&heading, rows.clone(), terminal(columns));
@@ -56,7 +56,7 @@ fn a_comparison_that_does_not_fit_shows_every_item_in_its_own_table() {
 }
 
 #[test]
-fn a_long_name_is_shortened_only_on_a_terminal() {
+fn shortens_long_name_only_on_terminal() {
     let name = format!("{} [3]", "模".repeat(30));
     let short = format!("{}… [3]", "模".repeat(12));
     assert_eq!(short_name(&name, terminal(80)), short);
@@ -66,29 +66,29 @@ fn a_long_name_is_shortened_only_on_a_terminal() {
 
 /// Words that begin with the letter of their column, so that the output shows where each belongs.
 fn generated_cell(rng: &mut Rng, column: char, max_words: usize) -> String {
-    let letters = ['x', 'y', '7', '-', '=', '/', 'é', '模'];
+    let chars = ['x', 'y', '7', '-', '=', '/', 'é', '模'];
     let words = (0..rng.usize(1..=max_words)).map(|_| {
         let max_length = if rng.u8(..20) == 0 { 40 } else { 8 };
-        let tail = (0..rng.usize(..max_length)).map(|_| letters[rng.usize(..letters.len())]);
+        let tail = (0..rng.usize(..max_length)).map(|_| chars[rng.usize(..chars.len())]);
         [column].into_iter().chain(tail).collect::<String>()
     });
     words.collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn generated_tables_fit_keep_words_whole_and_name_hidden_columns() {
+fn random_tables_fit_without_splitting_words() {
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let (mut with_hidden, mut with_wrapped) = (0, 0);
     for seed in 0..500 {
         let mut rng = Rng::with_seed(seed);
-        let mut heading = vec![(names[0], KEY)];
+        let mut heading = vec![(names[0], KEY_RANK)];
         let others = names[1..rng.usize(1..=names.len())].iter();
         heading.extend(others.map(|name| (*name, rng.usize(1..6))));
         let rows: Vec<Vec<String>> = (0..rng.usize(0..5))
             .map(|_| {
-                let cell = |(letter, _)| {
-                    let max_words = if letter == 'a' { 1 } else { rng.usize(1..9) };
-                    generated_cell(&mut rng, letter, max_words)
+                let cell = |(ch, _)| {
+                    let max_words = if ch == 'a' { 1 } else { rng.usize(1..9) };
+                    generated_cell(&mut rng, ch, max_words)
                 };
                 ('a'..).zip(&heading).map(cell).collect()
             })
@@ -116,7 +116,7 @@ fn generated_tables_fit_keep_words_whole_and_name_hidden_columns() {
             let title = name.to_uppercase();
             let is_hidden = note.contains(&title);
             assert_ne!(body.contains(&title), is_hidden, "{context}");
-            assert!(!is_hidden || *rank != KEY, "{context}");
+            assert!(!is_hidden || *rank != KEY_RANK, "{context}");
             let expected = if is_hidden { Vec::new() } else { all };
             assert_eq!(words(body), expected, "{context}");
         }

@@ -9,54 +9,57 @@ use std::io::{self, Read, Seek, SeekFrom};
 pub const MAGIC: &[u8] = b"PK\x03\x04";
 
 /// A zip's directory stands at its end, before a comment of up to so many bytes.
-const LONGEST_END: u64 = 22 + 0xffff;
-const MOST_DIRECTORY_BYTES: u64 = 1 << 20;
-const END: &[u8] = b"PK\x05\x06";
-const LARGE_LOCATOR: &[u8] = b"PK\x06\x07";
-const LARGE_END: &[u8] = b"PK\x06\x06";
-const ENTRY: &[u8] = b"PK\x01\x02";
+const MAX_EOCD_BYTES: u64 = 22 + 0xffff;
+const MAX_DIRECTORY_BYTES: u64 = 1 << 20;
+const EOCD_MAGIC: &[u8] = b"PK\x05\x06";
+const ZIP64_LOCATOR_MAGIC: &[u8] = b"PK\x06\x07";
+const ZIP64_EOCD_MAGIC: &[u8] = b"PK\x06\x06";
+const DIRECTORY_ENTRY_MAGIC: &[u8] = b"PK\x01\x02";
 
 /// One file in a zip.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct ZipEntry {
     /// Path within the zip.
     pub name: String,
     /// Where it begins, and how long it is when it is stored as it is.
-    place: Option<(u64, u64)>,
+    stored_range: Option<(u64, u64)>,
 }
 
 /// What is in a zip, as far as the bounds go; empty where its directory cannot be read.
-pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<Entry>> {
+pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<ZipEntry>> {
     let size = file.seek(SeekFrom::End(0))?;
-    let tail = read_at(file, size.saturating_sub(LONGEST_END), LONGEST_END)?;
-    let Some(end) = tail.windows(END.len()).rposition(|bytes| bytes == END) else {
+    let tail = read_at(file, size.saturating_sub(MAX_EOCD_BYTES), MAX_EOCD_BYTES)?;
+    let Some(end) = tail
+        .windows(EOCD_MAGIC.len())
+        .rposition(|bytes| bytes == EOCD_MAGIC)
+    else {
         return Ok(Vec::new());
     };
-    let mut length = number(&tail, end + 12, 4);
-    let mut offset = number(&tail, end + 16, 4);
+    let mut length = read_le(&tail, end + 12, 4);
+    let mut offset = read_le(&tail, end + 16, 4);
     // More than 4 GiB: the real figures stand elsewhere.
     if offset == Some(0xffff_ffff)
         && let Some(locator) = end.checked_sub(20)
-        && tail[locator..].starts_with(LARGE_LOCATOR)
+        && tail[locator..].starts_with(ZIP64_LOCATOR_MAGIC)
     {
-        let at = number(&tail, locator + 8, 8).unwrap_or(u64::MAX);
-        let large = read_at(file, at, 56)?;
-        if !large.starts_with(LARGE_END) {
+        let at = read_le(&tail, locator + 8, 8).unwrap_or(u64::MAX);
+        let zip64_end = read_at(file, at, 56)?;
+        if !zip64_end.starts_with(ZIP64_EOCD_MAGIC) {
             return Ok(Vec::new());
         }
-        (length, offset) = (number(&large, 40, 8), number(&large, 48, 8));
+        (length, offset) = (read_le(&zip64_end, 40, 8), read_le(&zip64_end, 48, 8));
     }
     let (Some(length), Some(offset)) = (length, offset) else {
         return Ok(Vec::new());
     };
-    let directory = read_at(file, offset, length.min(MOST_DIRECTORY_BYTES))?;
+    let directory = read_at(file, offset, length.min(MAX_DIRECTORY_BYTES))?;
     let mut found = Vec::new();
     let mut at = 0;
     while directory
         .get(at..)
-        .is_some_and(|rest| rest.starts_with(ENTRY))
+        .is_some_and(|rest| rest.starts_with(DIRECTORY_ENTRY_MAGIC))
     {
-        let field = |offset, bytes| number(&directory, at + offset, bytes);
+        let field = |offset, bytes| read_le(&directory, at + offset, bytes);
         let (Some(method), Some(size), Some(name), Some(extra), Some(comment), Some(offset)) = (
             field(10, 2),
             field(24, 4),
@@ -70,10 +73,10 @@ pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<Entry>> {
         let Some(text) = directory.get(at + 46..at + 46 + name as usize) else {
             break;
         };
-        let is_as_it_is = method == 0 && size < 0xffff_ffff && offset < 0xffff_ffff;
-        found.push(Entry {
+        let is_uncompressed = method == 0 && size < 0xffff_ffff && offset < 0xffff_ffff;
+        found.push(ZipEntry {
             name: String::from_utf8_lossy(text).into_owned(),
-            place: is_as_it_is.then_some((offset, size)),
+            stored_range: is_uncompressed.then_some((offset, size)),
         });
         at += 46 + (name + extra + comment) as usize;
     }
@@ -83,16 +86,16 @@ pub fn entries(file: &mut (impl Read + Seek)) -> io::Result<Vec<Entry>> {
 /// The bytes of an entry that is stored as it is; none of one that is compressed.
 pub fn open<'a, F: Read + Seek>(
     file: &'a mut F,
-    entry: &Entry,
+    entry: &ZipEntry,
 ) -> io::Result<Option<io::Take<&'a mut F>>> {
-    let Some((offset, size)) = entry.place else {
+    let Some((offset, size)) = entry.stored_range else {
         return Ok(None);
     };
     let header = read_at(file, offset, 30)?;
     let (true, Some(name), Some(extra)) = (
         header.starts_with(MAGIC),
-        number(&header, 26, 2),
-        number(&header, 28, 2),
+        read_le(&header, 26, 2),
+        read_le(&header, 28, 2),
     ) else {
         return Ok(None);
     };
@@ -112,7 +115,7 @@ fn read_at(file: &mut (impl Read + Seek), at: u64, length: u64) -> io::Result<Ve
 }
 
 /// A number of up to eight bytes, the lowest first.
-fn number(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
+fn read_le(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
     let mut number = [0; 8];
     number[..length].copy_from_slice(bytes.get(at..at.checked_add(length)?)?);
     Some(u64::from_le_bytes(number))

@@ -39,8 +39,11 @@ impl Framework {
 
     /// The registry's name.
     pub fn name(self) -> &'static str {
-        let is = |(framework, _): &&(Framework, _)| *framework == self;
-        Self::ALL.iter().find(is).map_or("", |(_, names)| names[0])
+        let is_self = |(framework, _): &&(Framework, _)| *framework == self;
+        Self::ALL
+            .iter()
+            .find(is_self)
+            .map_or("", |(_, names)| names[0])
     }
 
     /// The registry's names of all of them.
@@ -50,14 +53,17 @@ impl Framework {
 
     /// Reads any of the names.
     pub fn parse(text: &str) -> Option<Self> {
-        let has = |(_, names): &&(_, &[&str])| names.contains(&text);
-        Self::ALL.iter().find(has).map(|(framework, _)| *framework)
+        let has_name = |(_, names): &&(_, &[&str])| names.contains(&text);
+        Self::ALL
+            .iter()
+            .find(has_name)
+            .map(|(framework, _)| *framework)
     }
 }
 
 /// A file of the folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct FileInfo {
     /// Relative path, `/` between parts.
     pub path: String,
     /// Its size.
@@ -76,12 +82,12 @@ pub struct Candidate {
     /// Why: `model.pkl is a pickle of sklearn.pipeline.Pipeline`.
     pub reason: String,
     /// How it is loaded, or why it cannot be.
-    pub plan: Result<Plan, Unusable>,
+    pub plan: Result<LoadPlan, LoadProblem>,
 }
 
 /// How a model is loaded: fields of its manifest.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct LoadPlan {
     /// As `platform-server` names formats.
     pub format: &'static str,
     /// What is loaded, within the folder.
@@ -106,9 +112,9 @@ pub struct Plan {
 
 /// Why a model cannot be loaded from these files, and what would help.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unusable {
+pub struct LoadProblem {
     /// Why.
-    pub why: String,
+    pub reason: String,
     /// What to do.
     pub hint: String,
 }
@@ -126,18 +132,18 @@ impl Candidate {
     }
 }
 
-impl Seen {
+impl FileInfo {
     /// Its path, and what it holds where that is known.
-    pub fn told(&self) -> String {
-        let what = match &self.content {
+    pub fn describe(&self) -> String {
+        let kind = match &self.content {
             Content::Safetensors => "weights alone",
             Content::Gguf => "weights for llama.cpp",
             Content::Python(_) => "code",
-            Content::Packed(_) => "packed",
+            Content::Compressed(_) => "packed",
             Content::Pickle { .. } => "a pickle",
             _ if self.size_bytes == 0 => "empty",
             _ => return format!("{:?}", self.path),
         };
-        format!("{:?} ({what})", self.path)
+        format!("{:?} ({kind})", self.path)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A few KiB are read of most files, and never more than [`super::pickle`] and [`super::archive`] allow.
 
-use super::archive::{self, Entry};
-use super::pickle::{self, Pickled};
+use super::archive::{self, ZipEntry};
+use super::pickle::{self, PickleInfo};
 use flate2::bufread::{GzDecoder, ZlibDecoder};
 use serde::Deserialize;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -11,9 +11,9 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom};
 /// Enough for the beginning of every format.
 const HEAD_BYTES: u64 = 64 << 10;
 /// Settings of a model, and Python code that defines its class, are far smaller.
-const LARGEST_TEXT_BYTES: u64 = 1 << 20;
+const MAX_TEXT_BYTES: u64 = 1 << 20;
 /// Packed by two bytes, a terabyte of zeros is a gigabyte: so much is unpacked, and thrown away as it comes.
-const MOST_UNPACKED_BYTES: u64 = 16 << 20;
+const MAX_DECOMPRESSED_BYTES: u64 = 16 << 20;
 
 /// What a file holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,16 +21,16 @@ pub enum Content {
     /// `torch.jit.save`: code with its weights.
     TorchScript,
     /// `torch.save`.
-    Torch(Pickled),
+    Torch(PickleInfo),
     /// `pickle.dump` or `joblib.dump`.
     Pickle {
         /// What it would import.
-        pickled: Pickled,
+        pickled: PickleInfo,
         /// It is packed, which joblib alone reads by itself.
-        is_packed: bool,
+        is_compressed: bool,
     },
     /// Packed by this, as joblib can do it, and not looked into.
-    Packed(&'static str),
+    Compressed(&'static str),
     /// `skops.io.dump`.
     Skops,
     /// Keras' own archive.
@@ -88,13 +88,13 @@ pub fn recognise(file: &mut (impl Read + Seek), path: &str) -> io::Result<Conten
     let mut head = Vec::new();
     file.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
     let name = path.rsplit('/').next().unwrap_or_default();
-    let ending = name.rsplit_once('.').map_or("", |(_, ending)| ending);
+    let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
     if head.starts_with(archive::MAGIC) {
-        return of_archive(file);
+        return recognise_zip(file);
     }
     if head.starts_with(b"\x89HDF\r\n\x1a\n") {
-        let mark = b"model_config";
-        let has_model = head.windows(mark.len()).any(|bytes| bytes == mark);
+        let marker = b"model_config";
+        let has_model = head.windows(marker.len()).any(|bytes| bytes == marker);
         return Ok(Content::Hdf5 { has_model });
     }
     if head.starts_with(b"GGUF") {
@@ -103,7 +103,7 @@ pub fn recognise(file: &mut (impl Read + Seek), path: &str) -> io::Result<Conten
     if head.starts_with(b"tree\nversion=") {
         return Ok(Content::Lightgbm);
     }
-    if let Some(is_json) = is_xgboost(&head) {
+    if let Some(is_json) = detect_xgboost(&head) {
         let class = xgboost_class(&head);
         return Ok(Content::Xgboost { is_json, class });
     }
@@ -116,32 +116,32 @@ pub fn recognise(file: &mut (impl Read + Seek), path: &str) -> io::Result<Conten
     if is_onnx(&head, size) {
         return Ok(Content::Onnx);
     }
-    if ending == "py" && size <= LARGEST_TEXT_BYTES {
-        return Ok(Content::Python(classes(&whole(file)?)));
+    if extension == "py" && size <= MAX_TEXT_BYTES {
+        return Ok(Content::Python(classes(&read_all(file)?)));
     }
-    if name == "config.json" && size <= LARGEST_TEXT_BYTES {
-        let config = serde_json::from_slice::<TransformersConfig>(&whole(file)?);
+    if name == "config.json" && size <= MAX_TEXT_BYTES {
+        let config = serde_json::from_slice::<TransformersConfig>(&read_all(file)?);
         let config = config
             .ok()
             .filter(|config| config.model_type.is_some() || !config.architectures.is_empty());
         return Ok(config.map_or(Content::Other, Content::Transformers));
     }
-    if let Some(by) = packed_by(&head) {
-        return Ok(Content::Packed(by));
+    if let Some(codec) = compression_codec(&head) {
+        return Ok(Content::Compressed(codec));
     }
     file.rewind()?;
     let mut file = BufReader::new(file);
-    let mut is_packed = false;
+    let mut is_compressed = false;
     let pickled = match head.as_slice() {
         [0x1f, 0x8b, ..] => {
-            is_packed = true;
-            unpacked(GzDecoder::new(file))?
+            is_compressed = true;
+            scan_compressed(GzDecoder::new(file))?
         }
         [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..] => {
-            is_packed = true;
-            unpacked(ZlibDecoder::new(file))?
+            is_compressed = true;
+            scan_compressed(ZlibDecoder::new(file))?
         }
-        _ if head.starts_with(TORCH_BEFORE_ZIP) => {
+        _ if head.starts_with(TORCH_LEGACY_MAGIC) => {
             // Its magic number, its version and the machine's sizes are pickles of their own.
             for _ in 0..3 {
                 pickle::scan(&mut file)?;
@@ -150,20 +150,23 @@ pub fn recognise(file: &mut (impl Read + Seek), path: &str) -> io::Result<Conten
         }
         // Text would be read as opcodes too: the oldest protocols are believed by their ending.
         [0x80, 2..=5, ..] => pickle::scan(&mut file)?,
-        _ if ["pkl", "pickle", "joblib", "sav"].contains(&ending) => pickle::scan(&mut file)?,
+        _ if ["pkl", "pickle", "joblib", "sav"].contains(&extension) => pickle::scan(&mut file)?,
         _ => return Ok(Content::Other),
     };
-    let is_pickle = pickled.is_whole || !pickled.names.is_empty();
+    let is_pickle = pickled.is_complete || !pickled.imports.is_empty();
     Ok(match is_pickle {
-        true => Content::Pickle { pickled, is_packed },
+        true => Content::Pickle {
+            pickled,
+            is_compressed,
+        },
         false => Content::Other,
     })
 }
 
 /// How `torch.save` began before it wrote zips.
-const TORCH_BEFORE_ZIP: &[u8] = b"\x80\x02\x8a\x0a\x6c\xfc\x9c\x46\xf9\x20\x6a\xa8\x50\x19.";
+const TORCH_LEGACY_MAGIC: &[u8] = b"\x80\x02\x8a\x0a\x6c\xfc\x9c\x46\xf9\x20\x6a\xa8\x50\x19.";
 
-fn of_archive(file: &mut (impl Read + Seek)) -> io::Result<Content> {
+fn recognise_zip(file: &mut (impl Read + Seek)) -> io::Result<Content> {
     let entries = archive::entries(file)?;
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
     if has("schema.json") {
@@ -173,19 +176,19 @@ fn of_archive(file: &mut (impl Read + Seek)) -> io::Result<Content> {
         return Ok(Content::Keras);
     }
     // PyTorch puts all into one folder, named after the file.
-    let within = |name: &str| -> Option<&Entry> {
-        let is = |entry: &&Entry| {
+    let find_nested = |name: &str| -> Option<&ZipEntry> {
+        let is_match = |entry: &&ZipEntry| {
             entry
                 .name
                 .split_once('/')
                 .is_some_and(|(_, rest)| rest == name)
         };
-        entries.iter().find(is)
+        entries.iter().find(is_match)
     };
-    let Some(pickled) = within("data.pkl") else {
+    let Some(pickled) = find_nested("data.pkl") else {
         return Ok(Content::Other);
     };
-    if within("constants.pkl").is_some() {
+    if find_nested("constants.pkl").is_some() {
         return Ok(Content::TorchScript);
     }
     Ok(match archive::open(file, pickled)? {
@@ -195,25 +198,27 @@ fn of_archive(file: &mut (impl Read + Seek)) -> io::Result<Content> {
 }
 
 /// A pickle in a stream that is unpacked as it is read. One that breaks off shows what came before.
-fn unpacked(stream: impl Read) -> io::Result<Pickled> {
+fn scan_compressed(stream: impl Read) -> io::Result<PickleInfo> {
     use io::ErrorKind::{InvalidData, InvalidInput};
-    let mut stream = BufReader::new(stream.take(MOST_UNPACKED_BYTES));
+    let mut stream = BufReader::new(stream.take(MAX_DECOMPRESSED_BYTES));
     match pickle::scan(&mut stream) {
         // Not the disk's fault, but that of what is on it.
-        Err(error) if matches!(error.kind(), InvalidInput | InvalidData) => Ok(Pickled::default()),
+        Err(error) if matches!(error.kind(), InvalidInput | InvalidData) => {
+            Ok(PickleInfo::default())
+        }
         scanned => scanned,
     }
 }
 
-fn whole(file: &mut (impl Read + Seek)) -> io::Result<Vec<u8>> {
+fn read_all(file: &mut (impl Read + Seek)) -> io::Result<Vec<u8>> {
     file.rewind()?;
     let mut bytes = Vec::new();
-    file.take(LARGEST_TEXT_BYTES).read_to_end(&mut bytes)?;
+    file.take(MAX_TEXT_BYTES).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
 /// What joblib may pack with and is not unpacked here.
-fn packed_by(head: &[u8]) -> Option<&'static str> {
+fn compression_codec(head: &[u8]) -> Option<&'static str> {
     let known: [(&[u8], &str); 4] = [
         (b"\xfd7zXZ\x00", "xz"),
         (b"BZh", "bzip2"),
@@ -227,7 +232,7 @@ fn packed_by(head: &[u8]) -> Option<&'static str> {
 }
 
 /// Whether it is XGBoost's, and then whether it is JSON: an object whose first or second key is `learner`.
-fn is_xgboost(head: &[u8]) -> Option<bool> {
+fn detect_xgboost(head: &[u8]) -> Option<bool> {
     const UBJSON: &[u8] = b"{L\x00\x00\x00\x00\x00\x00\x00\x07learner{";
     if head.starts_with(UBJSON) {
         return Some(false);
@@ -244,15 +249,15 @@ fn is_xgboost(head: &[u8]) -> Option<bool> {
 /// XGBoost's classes of scikit-learn's kind leave a note of what they are.
 fn xgboost_class(head: &[u8]) -> Option<&'static str> {
     let text = String::from_utf8_lossy(head);
-    let (_, behind) = text.split_once("_estimator_type")?;
-    let kind = behind.trim_start_matches(|c: char| !c.is_ascii_alphabetic());
+    let (_, tail) = text.split_once("_estimator_type")?;
+    let kind = tail.trim_start_matches(|c: char| !c.is_ascii_alphabetic());
     [
         ("classifier", "XGBClassifier"),
         ("regressor", "XGBRegressor"),
         ("ranker", "XGBRanker"),
     ]
     .into_iter()
-    .find(|(written, _)| kind.starts_with(written))
+    .find(|(estimator_type, _)| kind.starts_with(estimator_type))
     .map(|(_, class)| class)
 }
 
@@ -265,21 +270,21 @@ fn is_safetensors(head: &[u8], size: u64) -> bool {
 /// Whether it is a protocol buffer whose fields are those of an ONNX model, up to its graph.
 fn is_onnx(head: &[u8], size: u64) -> bool {
     /// The version of the format: files begin with it.
-    const VERSION: u64 = 0x08;
+    const IR_VERSION: u64 = 0x08;
     /// Who made it, with which version, for what, and what it says of itself.
-    const TEXTS: [u64; 4] = [0x12, 0x1a, 0x22, 0x32];
+    const STRING_FIELDS: [u64; 4] = [0x12, 0x1a, 0x22, 0x32];
     const MODEL_VERSION: u64 = 0x28;
     const GRAPH: u64 = 0x3a;
     let mut rest = head;
     let version = (varint(&mut rest), varint(&mut rest));
-    if !matches!(version, (Some(VERSION), Some(1..=100))) {
+    if !matches!(version, (Some(IR_VERSION), Some(1..=100))) {
         return false;
     }
     while let (Some(field), Some(value)) = (varint(&mut rest), varint(&mut rest)) {
         match field {
             GRAPH => return value > 0 && value < size,
             MODEL_VERSION => {}
-            text if TEXTS.contains(&text) => {
+            text if STRING_FIELDS.contains(&text) => {
                 let length = usize::try_from(value).unwrap_or(usize::MAX);
                 rest = rest.get(length..).unwrap_or_default();
             }
@@ -292,10 +297,10 @@ fn is_onnx(head: &[u8], size: u64) -> bool {
 /// A number as protocol buffers write it: seven bits a byte, the lowest first.
 fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
-    for place in 0..9 {
-        let (byte, behind) = rest.split_first()?;
-        *rest = behind;
-        number |= u64::from(byte & 0x7f) << (7 * place);
+    for index in 0..9 {
+        let (byte, tail) = rest.split_first()?;
+        *rest = tail;
+        number |= u64::from(byte & 0x7f) << (7 * index);
         if *byte < 0x80 {
             return Some(number);
         }

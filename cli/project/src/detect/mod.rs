@@ -13,14 +13,14 @@ pub mod content;
 mod packages;
 mod pickle;
 
-pub use candidate::{Candidate, Framework, Plan, Seen};
+pub use candidate::{Candidate, FileInfo, Framework, LoadPlan};
 pub use candidates::candidates;
 
 use cli_output::failure::Failure;
 use std::collections::BTreeSet;
 
 /// Files that an error names.
-const MOST_NAMED: usize = 8;
+const MAX_LISTED_FILES: usize = 8;
 
 /// The candidate that is meant, and the others that could be. `asked` settles it.
 ///
@@ -29,41 +29,41 @@ const MOST_NAMED: usize = 8;
 /// Nothing was recognised, or cannot be loaded, or several are as good: with what was found, what is
 /// allowed and what to do.
 pub fn choose(
-    seen: &[Seen],
-    asked: Option<Framework>,
+    files: &[FileInfo],
+    requested: Option<Framework>,
 ) -> Result<(Candidate, Vec<Candidate>), Failure> {
-    let mut found = candidates(seen);
-    found.retain(|candidate| asked.is_none_or(|asked| candidate.framework == asked));
+    let mut found = candidates(files);
+    found.retain(|candidate| requested.is_none_or(|requested| candidate.framework == requested));
     // What can be loaded goes first, however sure the rest is.
     found.sort_by_key(|candidate| std::cmp::Reverse((candidate.plan.is_ok(), candidate.score)));
     let Some(best) = found.first().cloned() else {
-        return Err(nothing(seen, asked));
+        return Err(no_model_error(files, requested));
     };
-    if let Err(unusable) = &best.plan {
+    if let Err(problem) = &best.plan {
         return Err(
-            Failure::usage(format!("{}, and {}", best.reason, unusable.why))
-                .hint(unusable.hint.clone()),
+            Failure::usage(format!("{}, and {}", best.reason, problem.reason))
+                .hint(problem.hint.clone()),
         );
     }
-    let is_as_good = |other: &Candidate| other.plan.is_ok() && other.score == best.score;
-    let (as_good, mut others): (Vec<_>, Vec<_>) = found.into_iter().partition(is_as_good);
-    let named_model: Vec<&Candidate> = as_good.iter().filter(|one| one.is_named_model()).collect();
-    let chosen = match (as_good.as_slice(), named_model.as_slice()) {
+    let is_tied = |other: &Candidate| other.plan.is_ok() && other.score == best.score;
+    let (tied, mut others): (Vec<_>, Vec<_>) = found.into_iter().partition(is_tied);
+    let named_model: Vec<&Candidate> = tied.iter().filter(|entry| entry.is_named_model()).collect();
+    let chosen = match (tied.as_slice(), named_model.as_slice()) {
         ([_], _) => best,
         (_, [model]) => (*model).clone(),
-        _ => return Err(several(&as_good)),
+        _ => return Err(ambiguous_error(&tied)),
     };
     others.retain(|other| other.plan.is_ok() && other.path() != chosen.path());
     Ok((chosen, others))
 }
 
-fn several(as_good: &[Candidate]) -> Failure {
-    let reasons: Vec<&str> = as_good.iter().map(|one| one.reason.as_str()).collect();
+fn ambiguous_error(tied: &[Candidate]) -> Failure {
+    let reasons: Vec<&str> = tied.iter().map(|entry| entry.reason.as_str()).collect();
     let failure = Failure::usage(format!(
         "several files could be the model: {}",
-        listed(&reasons)
+        truncated_list(&reasons)
     ));
-    let frameworks: BTreeSet<Framework> = as_good.iter().map(|one| one.framework).collect();
+    let frameworks: BTreeSet<Framework> = tied.iter().map(|entry| entry.framework).collect();
     if frameworks.len() > 1 {
         let names: Vec<&str> = frameworks.into_iter().map(Framework::name).collect();
         return failure
@@ -73,16 +73,16 @@ fn several(as_good: &[Candidate]) -> Failure {
     failure.hint("name the file instead of the folder, or call it model")
 }
 
-fn nothing(seen: &[Seen], asked: Option<Framework>) -> Failure {
-    let found: Vec<String> = seen.iter().map(Seen::told).collect();
-    let what = asked.map_or("no model".to_owned(), |asked| {
-        format!("no {} model", asked.name())
+fn no_model_error(files: &[FileInfo], requested: Option<Framework>) -> Failure {
+    let found: Vec<String> = files.iter().map(FileInfo::describe).collect();
+    let subject = requested.map_or("no model".to_owned(), |requested| {
+        format!("no {} model", requested.name())
     });
     let found = match found.as_slice() {
         [] => "there is no file".to_owned(),
-        found => format!("found {}", listed(found)),
+        found => format!("found {}", truncated_list(found)),
     };
-    Failure::usage(format!("{what} was recognised: {found}"))
+    Failure::usage(format!("{subject} was recognised: {found}"))
         .allowed(format!("saved models of {}", Framework::names()))
         .hint(
             "a class of your own is registered from Python: mark it with @platform.model, give it a method \
@@ -91,11 +91,15 @@ fn nothing(seen: &[Seen], asked: Option<Framework>) -> Failure {
         )
 }
 
-fn listed(words: &[impl AsRef<str>]) -> String {
-    let named: Vec<&str> = words.iter().take(MOST_NAMED).map(AsRef::as_ref).collect();
-    match words.len() {
-        many if many > MOST_NAMED => {
-            format!("{} and {} more", named.join(", "), many - MOST_NAMED)
+fn truncated_list(items: &[impl AsRef<str>]) -> String {
+    let named: Vec<&str> = items
+        .iter()
+        .take(MAX_LISTED_FILES)
+        .map(AsRef::as_ref)
+        .collect();
+    match items.len() {
+        count if count > MAX_LISTED_FILES => {
+            format!("{} and {} more", named.join(", "), count - MAX_LISTED_FILES)
         }
         _ => named.join(", "),
     }

@@ -1,7 +1,7 @@
 //! Which package brings a module, where the two have different names, and what each framework needs.
 
 /// Modules that models are made of, with the package that an index knows.
-const KNOWN: &[(&str, &str)] = &[
+const MODULE_PACKAGES: &[(&str, &str)] = &[
     ("PIL", "pillow"),
     ("catboost", "catboost"),
     ("category_encoders", "category-encoders"),
@@ -33,12 +33,12 @@ const KNOWN: &[(&str, &str)] = &[
 ];
 
 /// The package that brings a module, where that is known.
-pub fn of_module(module: &str) -> Option<&'static str> {
+pub fn for_module(module: &str) -> Option<&'static str> {
     let top = module.split('.').next().unwrap_or_default();
-    KNOWN
+    MODULE_PACKAGES
         .binary_search_by_key(&top, |(module, _)| module)
         .ok()
-        .map(|found| KNOWN[found].1)
+        .map(|index| MODULE_PACKAGES[index].1)
 }
 
 #[cfg(test)]
@@ -46,11 +46,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modules_stand_in_order_so_that_each_is_found() {
-        assert!(KNOWN.is_sorted());
-        for (module, package) in KNOWN {
-            assert_eq!(of_module(&format!("{module}.part")), Some(*package));
+    fn module_table_is_sorted_and_searchable() {
+        assert!(MODULE_PACKAGES.is_sorted());
+        for (module, package) in MODULE_PACKAGES {
+            assert_eq!(for_module(&format!("{module}.part")), Some(*package));
         }
-        assert_eq!(of_module("sklearnish.x"), None);
+        assert_eq!(for_module("sklearnish.x"), None);
     }
 }

@@ -9,69 +9,69 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
 /// Opcodes that are looked at: some tens of milliseconds. What a model is stands at its beginning.
-const MOST_OPCODES: usize = 2_000_000;
+const MAX_OPCODES: usize = 2_000_000;
 /// Bytes of text and of numbers between them.
-const MOST_BYTES: u64 = 64 << 20;
+const MAX_BYTES: u64 = 64 << 20;
 /// Names that are kept, and texts that later opcodes may refer to.
-const MOST_NAMES: usize = 100;
-const MOST_TEXTS: usize = 10_000;
+const MAX_IMPORTS: usize = 100;
+const MAX_MEMO_STRINGS: usize = 10_000;
 /// No module, class or version is longer.
-const LONGEST_TEXT: usize = 256;
+const MAX_STRING_BYTES: usize = 256;
 /// Behind an array joblib goes on; what it needs from there on is looked for in so many bytes.
-const BEHIND_ARRAYS_BYTES: u64 = 4 << 20;
+const TAIL_SCAN_BYTES: u64 = 4 << 20;
 
 const JOBLIB_ARRAY: &str = "joblib.numpy_pickle.NumpyArrayWrapper";
 const SKLEARN_VERSION: &str = "_sklearn_version";
 
 /// What was seen of a pickle.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Pickled {
+pub struct PickleInfo {
     /// Classes and functions that it would import, in order, with their modules.
-    pub names: Vec<Name>,
+    pub imports: Vec<PickleImport>,
     /// What it holds when that is no object with methods: `a dict`.
-    pub plain: Option<&'static str>,
+    pub container: Option<&'static str>,
     /// The release of scikit-learn that wrote it: others may not read it.
     pub sklearn_version: Option<String>,
     /// Joblib wrote it: there are arrays between the opcodes, and pickle itself cannot read it.
     pub has_arrays: bool,
     /// It was read to its end.
-    pub is_whole: bool,
+    pub is_complete: bool,
 }
 
 /// A class or a function.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Name {
+pub struct PickleImport {
     /// `sklearn.pipeline`.
     pub module: String,
     /// `Pipeline`.
     pub name: String,
 }
 
-impl Name {
+impl PickleImport {
     /// `sklearn`.
     pub fn package(&self) -> &str {
         self.module.split('.').next().unwrap_or_default()
     }
 
     /// `sklearn.pipeline.Pipeline`.
-    pub fn whole(&self) -> String {
+    pub fn qualified_name(&self) -> String {
         format!("{}.{}", self.module, self.name)
     }
 }
 
-impl Pickled {
+impl PickleInfo {
     /// The class of what it holds: the first that is imported, but for what only puts objects together.
-    pub fn class(&self) -> Option<&Name> {
-        let puts_together = [
+    pub fn class(&self) -> Option<&PickleImport> {
+        let helper_modules = [
             "copyreg",
             "copy_reg",
             "builtins",
             "__builtin__",
             "cloudpickle",
         ];
-        self.names
+        self.imports
             .iter()
-            .find(|name| !puts_together.contains(&name.package()))
+            .find(|name| !helper_modules.contains(&name.package()))
     }
 }
 
@@ -84,11 +84,11 @@ enum Argument {
     /// Two lines.
     TwoLines,
     /// Bytes, behind their number in so many bytes.
-    Counted(u64),
+    LengthPrefixed(u64),
 }
 
 fn argument(opcode: u8) -> Option<Argument> {
-    use Argument::{Counted, Fixed, Line, TwoLines};
+    use Argument::{Fixed, LengthPrefixed, Line, TwoLines};
     Some(match opcode {
         b'('
         | b'.'
@@ -121,9 +121,9 @@ fn argument(opcode: u8) -> Option<Argument> {
         b'G' | 0x95 => Fixed(8),
         b'F' | b'I' | b'L' | b'P' | b'S' | b'V' | b'g' | b'p' => Line,
         b'c' | b'i' => TwoLines,
-        b'U' | b'C' | 0x8a | 0x8c => Counted(1),
-        b'T' | b'X' | b'B' | 0x8b => Counted(4),
-        0x8d | 0x8e | 0x96 => Counted(8),
+        b'U' | b'C' | 0x8a | 0x8c => LengthPrefixed(1),
+        b'T' | b'X' | b'B' | 0x8b => LengthPrefixed(4),
+        0x8d | 0x8e | 0x96 => LengthPrefixed(8),
         _ => return None,
     })
 }
@@ -133,49 +133,49 @@ fn argument(opcode: u8) -> Option<Argument> {
 /// # Errors
 ///
 /// When the file cannot be read. One that ends in the middle is no error.
-pub fn scan(source: &mut impl BufRead) -> io::Result<Pickled> {
-    let mut scan = Scan {
-        source: source.take(MOST_BYTES),
-        found: Pickled::default(),
-        texts: BTreeMap::new(),
-        remembered: 0,
+pub fn scan(source: &mut impl BufRead) -> io::Result<PickleInfo> {
+    let mut scan = PickleScanner {
+        source: source.take(MAX_BYTES),
+        info: PickleInfo::default(),
+        memo: BTreeMap::new(),
+        memo_len: 0,
         top: [None, None],
         opcodes: [0; 3],
     };
     match scan.run() {
         Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
-        _ => Ok(scan.found),
+        _ => Ok(scan.info),
     }
 }
 
-struct Scan<R> {
+struct PickleScanner<R> {
     source: io::Take<R>,
-    found: Pickled,
+    info: PickleInfo,
     /// Texts that later opcodes may refer to, by their number.
-    texts: BTreeMap<u64, String>,
-    remembered: u64,
+    memo: BTreeMap<u64, String>,
+    memo_len: u64,
     /// The two things pushed last, where they are texts.
     top: [Option<String>; 2],
     /// The first two opcodes that make something, and the last.
     opcodes: [u8; 3],
 }
 
-impl<R: BufRead> Scan<R> {
+impl<R: BufRead> PickleScanner<R> {
     fn run(&mut self) -> io::Result<()> {
-        for _ in 0..MOST_OPCODES {
+        for _ in 0..MAX_OPCODES {
             let opcode = self.number(1)? as u8;
             let Some(argument) = argument(opcode) else {
                 return Ok(());
             };
             if opcode == b'.' {
-                self.found.is_whole = true;
-                self.found.plain = plain(self.opcodes);
+                self.info.is_complete = true;
+                self.info.container = container_kind(self.opcodes);
                 return Ok(());
             }
             // Behind the object that stands for an array are the array's own bytes.
-            if opcode == b'b' && self.found.has_arrays {
-                self.found.plain = plain([self.opcodes[0], self.opcodes[1], opcode]);
-                return self.look_behind_arrays();
+            if opcode == b'b' && self.info.has_arrays {
+                self.info.container = container_kind([self.opcodes[0], self.opcodes[1], opcode]);
+                return self.scan_after_arrays();
             }
             self.step(opcode, argument)?;
         }
@@ -188,9 +188,9 @@ impl<R: BufRead> Scan<R> {
             Argument::Fixed(bytes) => {
                 let number = self.number(bytes)?;
                 match opcode {
-                    b'h' | b'j' => self.texts.get(&number).cloned(),
+                    b'h' | b'j' => self.memo.get(&number).cloned(),
                     b'q' | b'r' => {
-                        self.remember(number);
+                        self.memoize(number);
                         return Ok(());
                     }
                     // Version and frame push nothing.
@@ -204,10 +204,10 @@ impl<R: BufRead> Scan<R> {
                     b'g' => line
                         .parse()
                         .ok()
-                        .and_then(|at: u64| self.texts.get(&at).cloned()),
+                        .and_then(|at: u64| self.memo.get(&at).cloned()),
                     b'p' => {
                         if let Ok(number) = line.parse() {
-                            self.remember(number);
+                            self.memoize(number);
                         }
                         return Ok(());
                     }
@@ -220,7 +220,7 @@ impl<R: BufRead> Scan<R> {
                 self.import(module, name);
                 None
             }
-            Argument::Counted(bytes) => {
+            Argument::LengthPrefixed(bytes) => {
                 let length = self.number(bytes)?;
                 let is_text = matches!(opcode, b'U' | b'T' | b'X' | 0x8c | 0x8d);
                 self.bytes(length, is_text)?
@@ -228,7 +228,7 @@ impl<R: BufRead> Scan<R> {
         };
         match opcode {
             0x94 => {
-                self.remember(self.remembered);
+                self.memoize(self.memo_len);
                 return Ok(());
             }
             0x93 => {
@@ -239,45 +239,49 @@ impl<R: BufRead> Scan<R> {
             _ => {}
         }
         if self.top[1].as_deref() == Some(SKLEARN_VERSION) && text.is_some() {
-            self.found.sklearn_version.clone_from(&text);
+            self.info.sklearn_version.clone_from(&text);
         }
         self.top = [self.top[1].take(), text];
-        let place = self.opcodes.iter().position(|made| *made == 0).unwrap_or(2);
-        self.opcodes[place] = opcode;
+        let slot = self
+            .opcodes
+            .iter()
+            .position(|recorded| *recorded == 0)
+            .unwrap_or(2);
+        self.opcodes[slot] = opcode;
         Ok(())
     }
 
     fn import(&mut self, module: String, name: String) {
-        let name = Name { module, name };
-        self.found.has_arrays |= name.whole() == JOBLIB_ARRAY;
-        let has_room = self.found.names.len() < MOST_NAMES && !name.module.is_empty();
-        if has_room && !self.found.names.contains(&name) {
-            self.found.names.push(name);
+        let name = PickleImport { module, name };
+        self.info.has_arrays |= name.qualified_name() == JOBLIB_ARRAY;
+        let has_room = self.info.imports.len() < MAX_IMPORTS && !name.module.is_empty();
+        if has_room && !self.info.imports.contains(&name) {
+            self.info.imports.push(name);
         }
     }
 
     /// Keeps the newest text under its number. Whatever else is remembered takes a number too.
-    fn remember(&mut self, number: u64) {
-        self.remembered = self.remembered.max(number.saturating_add(1));
+    fn memoize(&mut self, number: u64) {
+        self.memo_len = self.memo_len.max(number.saturating_add(1));
         if let Some(text) = &self.top[1]
-            && self.texts.len() < MOST_TEXTS
+            && self.memo.len() < MAX_MEMO_STRINGS
         {
-            self.texts.insert(number, text.clone());
+            self.memo.insert(number, text.clone());
         }
     }
 
     /// Behind the first array only what matters is looked for: what else it would import, and which release
     /// wrote it.
-    fn look_behind_arrays(&mut self) -> io::Result<()> {
+    fn scan_after_arrays(&mut self) -> io::Result<()> {
         let mut rest = Vec::new();
         (&mut self.source)
-            .take(BEHIND_ARRAYS_BYTES)
+            .take(TAIL_SCAN_BYTES)
             .read_to_end(&mut rest)?;
-        let texts = texts(&rest);
-        for pair in texts.windows(2) {
+        let strings = find_short_strings(&rest);
+        for pair in strings.windows(2) {
             if pair[0] == SKLEARN_VERSION {
-                self.found.sklearn_version = Some(pair[1].to_owned());
-            } else if pair[0].contains('.') && packages::of_module(pair[0]).is_some() {
+                self.info.sklearn_version = Some(pair[1].to_owned());
+            } else if pair[0].contains('.') && packages::for_module(pair[0]).is_some() {
                 self.import(pair[0].to_owned(), pair[1].to_owned());
             }
         }
@@ -293,7 +297,7 @@ impl<R: BufRead> Scan<R> {
     fn line(&mut self) -> io::Result<String> {
         let mut line = Vec::new();
         (&mut self.source)
-            .take(LONGEST_TEXT as u64)
+            .take(MAX_STRING_BYTES as u64)
             .read_until(b'\n', &mut line)?;
         if line.pop() != Some(b'\n') {
             // Longer than any name: numbers are, and nothing is to be learned from them.
@@ -305,13 +309,13 @@ impl<R: BufRead> Scan<R> {
 
     /// Passes over bytes, keeping them where they are a text that matters.
     fn bytes(&mut self, length: u64, is_text: bool) -> io::Result<Option<String>> {
-        if is_text && length <= LONGEST_TEXT as u64 {
+        if is_text && length <= MAX_STRING_BYTES as u64 {
             let mut text = vec![0; length as usize];
             self.source.read_exact(&mut text)?;
             return Ok(Some(String::from_utf8_lossy(&text).into_owned()));
         }
-        let passed = io::copy(&mut (&mut self.source).take(length), &mut io::sink())?;
-        if passed < length {
+        let skipped = io::copy(&mut (&mut self.source).take(length), &mut io::sink())?;
+        if skipped < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(None)
@@ -319,7 +323,7 @@ impl<R: BufRead> Scan<R> {
 }
 
 /// What an object without methods is, by the first two opcodes that made something and the last.
-fn plain([first, second, last]: [u8; 3]) -> Option<&'static str> {
+fn container_kind([first, second, last]: [u8; 3]) -> Option<&'static str> {
     match (first, second, last) {
         (b'}', ..) | (b'(', b'd', _) => Some("a dict"),
         (b']', ..) | (b'(', b'l', _) => Some("a list"),
@@ -329,14 +333,14 @@ fn plain([first, second, last]: [u8; 3]) -> Option<&'static str> {
 }
 
 /// Short texts as opcodes write them, wherever they are among other bytes.
-fn texts(bytes: &[u8]) -> Vec<&str> {
+fn find_short_strings(bytes: &[u8]) -> Vec<&str> {
     let mut found = Vec::new();
     let mut rest = bytes;
     while let Some(at) = rest.iter().position(|byte| *byte == 0x8c) {
         rest = &rest[at + 1..];
-        let text = rest.split_first().and_then(|(length, behind)| {
+        let text = rest.split_first().and_then(|(length, tail)| {
             // What is written for the first time is remembered.
-            let (text, next) = behind.split_at_checked(usize::from(*length))?;
+            let (text, next) = tail.split_at_checked(usize::from(*length))?;
             let is_text = next.first() == Some(&0x94) && text.iter().all(u8::is_ascii_graphic);
             str::from_utf8(text)
                 .ok()

@@ -7,9 +7,9 @@ use std::io::{self, BufReader, Cursor, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 /// Repeats a text for ever: whoever reads it returns only if it has a bound.
-struct Endless(std::iter::Cycle<std::slice::Iter<'static, u8>>);
+struct EndlessReader(std::iter::Cycle<std::slice::Iter<'static, u8>>);
 
-impl Read for Endless {
+impl Read for EndlessReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = buffer.len();
         for (slot, byte) in buffer.iter_mut().zip(&mut self.0) {
@@ -20,12 +20,12 @@ impl Read for Endless {
 }
 
 /// Counts what is read of a file.
-struct Counted<R> {
+struct CountingReader<R> {
     source: R,
     read_bytes: usize,
 }
 
-impl<R: Read> Read for Counted<R> {
+impl<R: Read> Read for CountingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read_bytes = self.source.read(buffer)?;
         self.read_bytes += read_bytes;
@@ -33,22 +33,22 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-impl<R: Seek> Seek for Counted<R> {
+impl<R: Seek> Seek for CountingReader<R> {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         self.source.seek(to)
     }
 }
 
-fn fixture(name: &str) -> Seen {
+fn fixture(name: &str) -> FileInfo {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("src/detect/fixtures")
         .join(name);
     let bytes = std::fs::read(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
-    seen(name, &bytes)
+    file_info(name, &bytes)
 }
 
-fn seen(path: &str, bytes: &[u8]) -> Seen {
-    Seen {
+fn file_info(path: &str, bytes: &[u8]) -> FileInfo {
+    FileInfo {
         path: path.to_owned(),
         size_bytes: bytes.len() as u64,
         content: recognise(&mut Cursor::new(bytes), path).expect("memory can be read"),
@@ -56,14 +56,14 @@ fn seen(path: &str, bytes: &[u8]) -> Seen {
 }
 
 /// Framework, format and class of a folder.
-fn taken_for(files: &[Seen]) -> Result<(Framework, &'static str, Option<String>), Failure> {
+fn detect(files: &[FileInfo]) -> Result<(Framework, &'static str, Option<String>), Failure> {
     let (chosen, _) = choose(files, None)?;
     let plan = chosen.plan.expect("what is chosen can be loaded");
     Ok((chosen.framework, plan.format, plan.class))
 }
 
 #[test]
-fn models_are_known_by_their_bytes() {
+fn detects_models_by_content() {
     let pipeline = Some("sklearn.pipeline.Pipeline");
     for (name, framework, format, class) in [
         (
@@ -135,8 +135,7 @@ fn models_are_known_by_their_bytes() {
             None,
         ),
     ] {
-        let found =
-            taken_for(&[fixture(name)]).unwrap_or_else(|failure| panic!("{name}: {failure}"));
+        let found = detect(&[fixture(name)]).unwrap_or_else(|failure| panic!("{name}: {failure}"));
         assert_eq!(
             found,
             (framework, format, class.map(str::to_owned)),
@@ -147,7 +146,7 @@ fn models_are_known_by_their_bytes() {
 
 #[test]
 fn what_cannot_be_served_is_refused_with_what_would_help() {
-    let refused: String = [
+    let error: String = [
         "torch-weights.pt",
         "torch-checkpoint.pt",
         "dict.pkl",
@@ -158,11 +157,11 @@ fn what_cannot_be_served_is_refused_with_what_would_help() {
     .iter()
     .map(|name| format!("{}\n", choose(&[fixture(name)], None).expect_err(name)))
     .collect();
-    insta::assert_snapshot!(refused);
+    insta::assert_snapshot!(error);
 }
 
 #[test]
-fn a_pickle_names_the_packages_that_it_needs_and_the_release_that_wrote_it() {
+fn extracts_packages_and_sklearn_version_from_pickle() {
     let plan = |name: &str| {
         let (chosen, _) = choose(&[fixture(name)], None).expect(name);
         chosen.plan.expect(name)
@@ -173,8 +172,8 @@ fn a_pickle_names_the_packages_that_it_needs_and_the_release_that_wrote_it() {
         "sklearn-zlib.joblib",
     ] {
         let plan = plan(name);
-        let release = plan.versions.get("scikit-learn").expect(name);
-        assert!(release.starts_with("1."), "{name}: {release}");
+        let version = plan.versions.get("scikit-learn").expect(name);
+        assert!(version.starts_with("1."), "{name}: {version}");
         assert!(plan.packages.contains("scikit-learn"), "{name}: {plan:?}");
         assert!(!plan.packages.contains("xgboost"), "{name}: {plan:?}");
         assert_eq!(plan.unknown_modules, BTreeSet::new(), "{name}");
@@ -185,8 +184,8 @@ fn a_pickle_names_the_packages_that_it_needs_and_the_release_that_wrote_it() {
 }
 
 #[test]
-fn the_script_that_defines_a_class_goes_with_its_pickle() {
-    let script = seen(
+fn includes_script_that_defines_pickled_class() {
+    let script = file_info(
         "train.py",
         b"import x\nclass Other: pass\nclass Doubles(Base):\n    pass\n",
     );
@@ -201,11 +200,11 @@ const CONFIG: &[u8] =
     br#"{"architectures": ["BertForSequenceClassification"], "model_type": "bert"}"#;
 
 #[test]
-fn a_folder_of_transformers_is_one_whatever_else_is_in_it() {
+fn transformers_model_outranks_other_files() {
     let files = [
-        seen("config.json", CONFIG),
-        seen("tokenizer.json", b"{}"),
-        Seen {
+        file_info("config.json", CONFIG),
+        file_info("tokenizer.json", b"{}"),
+        FileInfo {
             path: "pytorch_model.bin".to_owned(),
             ..fixture("torch-weights.pt")
         },
@@ -213,56 +212,62 @@ fn a_folder_of_transformers_is_one_whatever_else_is_in_it() {
         fixture("keras.h5"),
     ];
     let class = Some("transformers.BertForSequenceClassification".to_owned());
-    let found = taken_for(&files).expect("it is one");
+    let found = detect(&files).expect("it is one");
     assert_eq!(found, (Framework::Transformers, "save_pretrained", class));
     // Without weights that it can be loaded from, what can be loaded is taken.
     let (chosen, others) =
         choose(&[&files[..2], &files[3..]].concat(), None).expect("there is one");
     assert_eq!(chosen.framework, Framework::Onnx);
     assert_eq!(others.len(), 1, "{others:?}");
-    let (asked, _) = choose(&files, Some(Framework::Tensorflow)).expect("it is there too");
-    assert_eq!(asked.path(), "keras.h5");
-    let elsewhere: Vec<Seen> = files[..3]
+    let (requested, _) = choose(&files, Some(Framework::Tensorflow)).expect("it is there too");
+    assert_eq!(requested.path(), "keras.h5");
+    let nested: Vec<FileInfo> = files[..3]
         .iter()
-        .map(|file| Seen {
+        .map(|file| FileInfo {
             path: format!("best/{}", file.path),
             ..file.clone()
         })
         .collect();
-    let (chosen, _) = choose(&elsewhere, None).expect("it is one in a folder too");
+    let (chosen, _) = choose(&nested, None).expect("it is one in a folder too");
     assert_eq!(chosen.path(), "best");
 }
 
 #[test]
-fn what_a_network_is_for_is_read_off_the_files_beside_it() {
-    let of = |architecture: &str, beside: &str| {
+fn infers_pipeline_task_from_sibling_files() {
+    let plan_for = |architecture: &str, sibling: &str| {
         let config = format!(r#"{{"architectures": ["{architecture}"], "model_type": "x"}}"#);
-        let weights = Seen {
+        let weights = FileInfo {
             path: "pytorch_model.bin".to_owned(),
             ..fixture("torch-weights.pt")
         };
-        let files = [seen("config.json", config.as_bytes()), seen(beside, b"{}")];
+        let files = [
+            file_info("config.json", config.as_bytes()),
+            file_info(sibling, b"{}"),
+        ];
         let (chosen, _) = choose(&[&files[..], &[weights]].concat(), None).expect("it is one");
         chosen.plan.expect("it can be loaded")
     };
-    let embeds = of("BertModel", "modules.json");
+    let embedding = plan_for("BertModel", "modules.json");
     let class = "sentence_transformers.SentenceTransformer";
     assert_eq!(
-        (embeds.class.as_deref(), embeds.pipeline),
+        (embedding.class.as_deref(), embedding.pipeline),
         (Some(class), None)
     );
-    assert!(embeds.packages.contains("sentence-transformers"));
-    let pictures = of("ViTForImageClassification", "preprocessor_config.json");
-    assert_eq!(pictures.pipeline, Some("image-classification"));
-    assert!(pictures.packages.contains("pillow"));
-    let answers = of("BertForQuestionAnswering", "tokenizer.json");
-    assert_eq!(answers.pipeline, Some("question-answering"));
-    assert_eq!(of("BertForQuestionAnswering", "notes.json").pipeline, None);
+    assert!(embedding.packages.contains("sentence-transformers"));
+    let vision = plan_for("ViTForImageClassification", "preprocessor_config.json");
+    assert_eq!(vision.pipeline, Some("image-classification"));
+    assert!(vision.packages.contains("pillow"));
+    let question_answering = plan_for("BertForQuestionAnswering", "tokenizer.json");
+    assert_eq!(question_answering.pipeline, Some("question-answering"));
+    assert_eq!(
+        plan_for("BertForQuestionAnswering", "notes.json").pipeline,
+        None
+    );
 }
 
 #[test]
-fn of_several_files_the_one_called_model_is_meant_and_nobody_guesses_among_others() {
-    let named = |path: &str| Seen {
+fn prefers_file_named_model_and_rejects_other_ties() {
+    let named = |path: &str| FileInfo {
         path: path.to_owned(),
         ..fixture("sklearn.joblib")
     };
@@ -272,32 +277,31 @@ fn of_several_files_the_one_called_model_is_meant_and_nobody_guesses_among_other
     let (chosen, _) =
         choose(&[named("a.joblib"), named("fold/model.joblib")], None).expect("a name");
     assert_eq!(chosen.path(), "fold/model.joblib");
-    let refused = choose(&[named("a.joblib"), named("b.joblib")], None).expect_err("two");
+    let error = choose(&[named("a.joblib"), named("b.joblib")], None).expect_err("two");
     assert!(
-        refused.to_string().contains("\"a.joblib\"")
-            && refused.to_string().contains("\"b.joblib\"")
+        error.to_string().contains("\"a.joblib\"") && error.to_string().contains("\"b.joblib\"")
     );
-    let packed = fixture("sklearn-xz.joblib");
-    let (settled, _) = choose(&[packed], Some(Framework::Sklearn)).expect("it was said");
-    assert_eq!(settled.framework, Framework::Sklearn);
+    let compressed = fixture("sklearn-xz.joblib");
+    let (selected, _) = choose(&[compressed], Some(Framework::Sklearn)).expect("it was said");
+    assert_eq!(selected.framework, Framework::Sklearn);
 }
 
 #[test]
 fn an_unknown_folder_is_told_what_was_found_and_what_to_do() {
     let files = [
-        seen("README.md", b"# A model"),
-        seen("weights.gguf", b"GGUF\x03\0\0\0"),
-        seen("a\u{1b}[2Jb", b"x"),
-        seen("model.safetensors", b"\x02\0\0\0\0\0\0\0{\"a\":1}"),
-        seen("train.py", b"class Net: pass"),
+        file_info("README.md", b"# A model"),
+        file_info("weights.gguf", b"GGUF\x03\0\0\0"),
+        file_info("a\u{1b}[2Jb", b"x"),
+        file_info("model.safetensors", b"\x02\0\0\0\0\0\0\0{\"a\":1}"),
+        file_info("train.py", b"class Net: pass"),
     ];
-    let refused = choose(&files, None).expect_err("nothing is known");
-    assert!(!refused.to_string().contains('\u{1b}'));
-    insta::assert_snapshot!(refused);
+    let error = choose(&files, None).expect_err("nothing is known");
+    assert!(!error.to_string().contains('\u{1b}'));
+    insta::assert_snapshot!(error);
 }
 
 #[test]
-fn ten_gigabytes_of_zeros_are_no_model_and_are_not_read() {
+fn huge_sparse_file_is_not_read_fully() {
     let mut file = tempfile::tempfile().expect("a file");
     file.set_len(10 << 30).expect("a sparse file");
     assert_eq!(
@@ -339,25 +343,25 @@ fn zip(names: &[&str], size: u32, offset: u32, method: u16) -> Vec<u8> {
 }
 
 #[test]
-fn a_zip_that_promises_terabytes_is_never_unpacked() {
+fn zip_bomb_is_not_decompressed() {
     let torch = ["model/data.pkl", "model/version"];
     // Four gigabytes packed into nothing; an entry beyond the end; one that is its own archive.
     for (size, offset, method) in [(u32::MAX, 0, 8), (u32::MAX - 1, 0, 0), (5, u32::MAX - 1, 0)] {
-        let bomb = seen("model.pt", &zip(&torch, size, offset, method));
+        let bomb = file_info("model.pt", &zip(&torch, size, offset, method));
         choose(&[bomb], None).expect_err("it holds no model");
     }
     let many: Vec<String> = (0..50_000)
         .map(|number| format!("{number}/data.pkl"))
         .collect();
     let names: Vec<&str> = many.iter().map(String::as_str).collect();
-    choose(&[seen("model.pt", &zip(&names, 9, 0, 0))], None).expect_err("it holds no model");
+    choose(&[file_info("model.pt", &zip(&names, 9, 0, 0))], None).expect_err("it holds no model");
 }
 
 #[test]
-fn an_endless_pickle_is_read_to_a_bound_and_little_of_it_is_kept() {
-    let texts = Endless(b"\x8c\x03abc\x94".iter().cycle());
+fn pickle_scan_is_bounded_in_time_and_memory() {
+    let texts = EndlessReader(b"\x8c\x03abc\x94".iter().cycle());
     let found = pickle::scan(&mut BufReader::new(texts)).expect("memory can be read");
-    assert!(found.names.is_empty());
+    assert!(found.imports.is_empty());
     for opcodes in [
         &b"N0"[..],
         b"(",
@@ -367,8 +371,8 @@ fn an_endless_pickle_is_read_to_a_bound_and_little_of_it_is_kept() {
     ] {
         let mut bytes = b"\x80\x04".to_vec();
         bytes.extend(opcodes.iter().cycle().take(opcodes.len() * 1_000));
-        match seen("model.pkl", &bytes).content {
-            Content::Pickle { pickled, .. } => assert_eq!(pickled.names.len(), 1),
+        match file_info("model.pkl", &bytes).content {
+            Content::Pickle { pickled, .. } => assert_eq!(pickled.imports.len(), 1),
             content => assert_eq!(content, Content::Other),
         }
     }
@@ -377,14 +381,14 @@ fn an_endless_pickle_is_read_to_a_bound_and_little_of_it_is_kept() {
     for number in 0..1_000 {
         write!(bytes, "cmodule{number}\nClass\n").expect("memory");
     }
-    let Content::Pickle { pickled, .. } = seen("model.pkl", &bytes).content else {
+    let Content::Pickle { pickled, .. } = file_info("model.pkl", &bytes).content else {
         panic!("it names classes");
     };
-    assert_eq!(pickled.names.len(), 100);
+    assert_eq!(pickled.imports.len(), 100);
 }
 
 #[test]
-fn a_length_that_a_pickle_has_not_ends_it() {
+fn truncated_pickle_is_not_recognised() {
     for bytes in [
         &b"\x80\x04\x8e\xff\xff\xff\xff\xff\xff\xff\xff"[..],
         b"\x80\x04X\xff\xff\xff\xffabc",
@@ -393,7 +397,7 @@ fn a_length_that_a_pickle_has_not_ends_it() {
         b"\x80\x04",
     ] {
         assert_eq!(
-            seen("model.pkl", bytes).content,
+            file_info("model.pkl", bytes).content,
             Content::Other,
             "{bytes:?}"
         );
@@ -401,18 +405,18 @@ fn a_length_that_a_pickle_has_not_ends_it() {
 }
 
 #[test]
-fn gigabytes_of_zeros_in_a_few_bytes_are_unpacked_no_further_than_they_must() {
-    let mut packed = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
+fn decompression_stops_at_size_limit() {
+    let mut compressed = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
     // A text of two gigabytes, as its opcode says, of which the zeros begin.
-    packed
+    compressed
         .write_all(b"\x80\x04X\x00\x00\x00\x7f")
         .expect("memory");
     for _ in 0..256 {
-        packed.write_all(&[0; 1 << 20]).expect("memory");
+        compressed.write_all(&[0; 1 << 20]).expect("memory");
     }
-    let bytes = packed.finish().expect("memory");
+    let bytes = compressed.finish().expect("memory");
     assert!(bytes.len() < 4 << 20, "{}", bytes.len());
-    let mut file = Counted {
+    let mut file = CountingReader {
         source: Cursor::new(&bytes),
         read_bytes: 0,
     };
@@ -422,7 +426,7 @@ fn gigabytes_of_zeros_in_a_few_bytes_are_unpacked_no_further_than_they_must() {
 }
 
 #[test]
-fn nothing_is_made_of_what_only_begins_like_a_model() {
+fn partial_magic_number_is_not_recognised() {
     for bytes in [
         &b"{\"learner\": 1}"[..],
         b"\x08\x07",
@@ -433,7 +437,7 @@ fn nothing_is_made_of_what_only_begins_like_a_model() {
         b"",
     ] {
         assert_eq!(
-            seen("model.bin", bytes).content,
+            file_info("model.bin", bytes).content,
             Content::Other,
             "{bytes:?}"
         );

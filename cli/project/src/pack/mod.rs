@@ -8,8 +8,8 @@ mod rules;
 
 use cli_output::amounts::bytes;
 use cli_output::failure::{Failure, on_path};
-pub use rules::OWN as OWN_RULES;
-use rules::Packed;
+pub use rules::PLATFORMIGNORE as OWN_RULES;
+use rules::PackWalker;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,7 +22,7 @@ pub const DEFAULT_LIMIT_BYTES: u64 = 500 << 20;
 
 /// More entries than this is a data set or an environment, not code; unpacking them would take longer
 /// than the run.
-const MOST_ENTRIES: usize = 100_000;
+const MAX_ENTRIES: usize = 100_000;
 
 /// Fast enough to pack a folder of code while a finger leaves the key, and within a few percent of the
 /// next levels in size.
@@ -50,7 +50,7 @@ enum Entry {
         target: PathBuf,
     },
     /// Made here, and no file of the folder.
-    Text(String),
+    Generated(String),
 }
 
 /// A packed folder. The file has no name any more: nothing is left behind however the command ends.
@@ -75,7 +75,8 @@ impl Listing {
 
     /// Packs a text that is no file of the folder.
     pub fn add(&mut self, path: &str, text: String) {
-        self.entries.insert(PathBuf::from(path), Entry::Text(text));
+        self.entries
+            .insert(PathBuf::from(path), Entry::Generated(text));
     }
 
     /// Whether a relative path is packed.
@@ -84,7 +85,7 @@ impl Listing {
     }
 
     /// What keeps a relative path out of the package though it is here: itself, or a folder around it.
-    pub fn left_out(&self, path: &Path) -> Option<PathBuf> {
+    pub fn excluded_ancestor(&self, path: &Path) -> Option<PathBuf> {
         let is_named = |part: &Component<'_>| *part != Component::CurDir;
         let path: PathBuf = path.components().filter(is_named).collect();
         let mut parts = path.components();
@@ -92,9 +93,11 @@ impl Listing {
         if !is_within || !self.root.join(&path).exists() {
             return None;
         }
-        let around: Vec<&Path> = path.ancestors().collect();
-        let mut around = around.into_iter().rev().skip(1);
-        around.find(|part| !self.contains(part)).map(Path::to_owned)
+        let ancestors: Vec<&Path> = path.ancestors().collect();
+        let mut ancestors = ancestors.into_iter().rev().skip(1);
+        ancestors
+            .find(|part| !self.contains(part))
+            .map(Path::to_owned)
     }
 
     /// Whether a path names a file of this machine that lies outside the folder.
@@ -133,23 +136,27 @@ pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
         folder_bytes: 0,
         warnings: Vec::new(),
     };
-    let (mut leaving, mut special) = (Vec::new(), Vec::new());
-    let mut packed = Packed::within(&root)?;
-    for found in &mut packed {
-        let found = found?;
-        let path = found.strip_prefix(&root).unwrap_or(&found).to_path_buf();
+    let (mut external_links, mut special) = (Vec::new(), Vec::new());
+    let mut walker = PackWalker::new(&root)?;
+    for full_path in &mut walker {
+        let full_path = full_path?;
+        let path = full_path
+            .strip_prefix(&root)
+            .unwrap_or(&full_path)
+            .to_path_buf();
         if path.to_str().is_none() {
             return Err(
                 Failure::error(format!("the name {} is not UTF-8", path.display()))
                     .hint("rename it, or name its folder in .platformignore"),
             );
         }
-        let metadata = std::fs::symlink_metadata(&found).map_err(on_path("read", &found))?;
+        let metadata =
+            std::fs::symlink_metadata(&full_path).map_err(on_path("read", &full_path))?;
         let kind = metadata.file_type();
         let entry = if kind.is_symlink() {
-            let target = std::fs::read_link(&found).map_err(on_path("read", &found))?;
-            if link_leaves(&root, &path, &target) {
-                leaving.push(format!("{} -> {}", path.display(), target.display()));
+            let target = std::fs::read_link(&full_path).map_err(on_path("read", &full_path))?;
+            if link_escapes(&root, &path, &target) {
+                external_links.push(format!("{} -> {}", path.display(), target.display()));
                 continue;
             }
             Entry::Link { target }
@@ -162,44 +169,44 @@ pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
                 executable: metadata.permissions().mode() & 0o100 != 0,
             }
         } else {
-            let what = if kind.is_fifo() {
+            let type_name = if kind.is_fifo() {
                 "pipe"
             } else if kind.is_socket() {
                 "socket"
             } else {
                 "device"
             };
-            special.push(format!("{} ({what})", path.display()));
+            special.push(format!("{} ({type_name})", path.display()));
             continue;
         };
         listing.entries.insert(path, entry);
-        if listing.entries.len() > MOST_ENTRIES {
-            return Err(Failure::error(format!("the folder {} holds more than {MOST_ENTRIES} entries", root.display()))
-                .allowed(format!("{MOST_ENTRIES} entries"))
+        if listing.entries.len() > MAX_ENTRIES {
+            return Err(Failure::error(format!("the folder {} holds more than {MAX_ENTRIES} entries", root.display()))
+                .allowed(format!("{MAX_ENTRIES} entries"))
                 .hint("run in the folder of the code (-C DIR), or name what is not code in .platformignore"));
         }
     }
-    if !leaving.is_empty() {
+    if !external_links.is_empty() {
         return Err(Failure::error(format!(
             "links that leave the folder cannot be packed: {}",
-            first(&leaving)
+            truncated_list(&external_links)
         ))
         .hint("copy what they point to into the folder, or name them in .platformignore"));
     }
     if !special.is_empty() {
         return Err(Failure::error(format!(
             "only files, folders and links can be packed, not: {}",
-            first(&special)
+            truncated_list(&special)
         ))
         .hint("name them in .platformignore"));
     }
     check_size(&listing, limit_bytes)?;
-    listing.warnings.extend(packed.warning());
+    listing.warnings.extend(walker.warning());
     Ok(listing)
 }
 
 /// Whether a link points out of the folder, by its text and by where it really leads.
-fn link_leaves(root: &Path, path: &Path, target: &Path) -> bool {
+fn link_escapes(root: &Path, path: &Path, target: &Path) -> bool {
     if target.is_absolute() {
         return true;
     }
@@ -220,7 +227,7 @@ fn link_leaves(root: &Path, path: &Path, target: &Path) -> bool {
         .is_ok_and(|real| !real.starts_with(root))
 }
 
-fn first(paths: &[String]) -> String {
+fn truncated_list(paths: &[String]) -> String {
     let mut shown = paths
         .iter()
         .take(10)
@@ -278,20 +285,20 @@ fn check_size(listing: &Listing, limit_bytes: u64) -> Result<(), Failure> {
 
 /// Packs what was listed.
 pub fn pack(listing: &Listing) -> Result<Package, Failure> {
-    let mut archive = nameless_file()?;
-    let writing = |error: std::io::Error| {
+    let mut archive = unlinked_temp_file()?;
+    let write_error = |error: std::io::Error| {
         Failure::error(format!(
             "cannot write the packed folder to {}: {error}",
             std::env::temp_dir().display()
         ))
         .hint("free some room there, or point TMPDIR elsewhere")
     };
-    let hashed = Hashed {
-        file: archive.try_clone().map_err(writing)?,
+    let hashed = HashingWriter {
+        file: archive.try_clone().map_err(write_error)?,
         digest: Sha256::new(),
         written: 0,
     };
-    let compressed = zstd::Encoder::new(hashed, ZSTD_LEVEL).map_err(writing)?;
+    let compressed = zstd::Encoder::new(hashed, ZSTD_LEVEL).map_err(write_error)?;
     let mut tar = tar::Builder::new(compressed);
     for (path, entry) in &listing.entries {
         append(&mut tar, &listing.root, path, entry)?;
@@ -299,8 +306,8 @@ pub fn pack(listing: &Listing) -> Result<Package, Failure> {
     let hashed = tar
         .into_inner()
         .and_then(zstd::Encoder::finish)
-        .map_err(writing)?;
-    archive.flush().map_err(writing)?;
+        .map_err(write_error)?;
+    archive.flush().map_err(write_error)?;
     Ok(Package {
         file: archive,
         sha256: hex::encode(hashed.digest.finalize()),
@@ -314,7 +321,7 @@ fn append(
     path: &Path,
     entry: &Entry,
 ) -> Result<(), Failure> {
-    let packing =
+    let pack_error =
         |error: std::io::Error| Failure::error(format!("cannot pack {}: {error}", path.display()));
     // Everything but the path, the bytes and whether it may be executed is the same on every machine.
     let mut header = tar::Header::new_gnu();
@@ -328,17 +335,18 @@ fn append(
             header.set_entry_type(tar::EntryType::Directory);
             header.set_mode(0o755);
             tar.append_data(&mut header, path.join(""), std::io::empty())
-                .map_err(packing)
+                .map_err(pack_error)
         }
         Entry::Link { target } => {
             header.set_entry_type(tar::EntryType::Symlink);
-            tar.append_link(&mut header, path, target).map_err(packing)
+            tar.append_link(&mut header, path, target)
+                .map_err(pack_error)
         }
-        Entry::Text(text) => {
+        Entry::Generated(text) => {
             header.set_entry_type(tar::EntryType::Regular);
             header.set_size(text.len() as u64);
             tar.append_data(&mut header, path, text.as_bytes())
-                .map_err(packing)
+                .map_err(pack_error)
         }
         Entry::File {
             size_bytes,
@@ -350,28 +358,28 @@ fn append(
             if *executable {
                 header.set_mode(0o755);
             }
-            let mut exact = Exact {
+            let mut exact = ExactReader {
                 file: file.take(*size_bytes),
-                missing: *size_bytes,
+                remaining: *size_bytes,
             };
             tar.append_data(&mut header, path, &mut exact)
-                .map_err(packing)
+                .map_err(pack_error)
         }
     }
 }
 
 /// Gives exactly the bytes the header promises; a file that shrinks under our hands is an error, not
 /// a torn archive.
-struct Exact {
+struct ExactReader {
     file: std::io::Take<File>,
-    missing: u64,
+    remaining: u64,
 }
 
-impl Read for Exact {
+impl Read for ExactReader {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let read = self.file.read(buffer)?;
-        self.missing -= read as u64;
-        if read == 0 && self.missing > 0 && !buffer.is_empty() {
+        self.remaining -= read as u64;
+        if read == 0 && self.remaining > 0 && !buffer.is_empty() {
             return Err(std::io::Error::other(
                 "it was cut while it was read; try again when nothing writes there",
             ));
@@ -380,13 +388,13 @@ impl Read for Exact {
     }
 }
 
-struct Hashed {
+struct HashingWriter {
     file: File,
     digest: Sha256,
     written: u64,
 }
 
-impl Write for Hashed {
+impl Write for HashingWriter {
     fn write(&mut self, buffer: &[u8]) -> std::io::Result<usize> {
         let written = self.file.write(buffer)?;
         self.digest.update(&buffer[..written]);
@@ -399,7 +407,7 @@ impl Write for Hashed {
     }
 }
 
-fn nameless_file() -> Result<File, Failure> {
+fn unlinked_temp_file() -> Result<File, Failure> {
     let suffix = getrandom::u64()
         .map_err(|error| Failure::error(format!("no randomness from the system: {error}")))?;
     let path = std::env::temp_dir().join(format!("platform-{suffix:016x}"));
@@ -438,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_folders_give_equal_bytes_whatever_their_times_and_modes() {
+    fn archive_ignores_mtimes_and_permissions() {
         let files = [("train.py", "print(1)"), ("lib/a.py", "a"), ("z.txt", "z")];
         let (one, two) = (folder(&files), folder(&files));
         let old = File::options()
@@ -462,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn a_package_holds_sorted_entries_with_nothing_of_this_machine() {
+    fn archive_has_sorted_entries_and_normalised_metadata() {
         let folder = folder(&[("b.sh", "b"), ("a/c.py", "c")]);
         std::fs::set_permissions(
             folder.path().join("b.sh"),
@@ -502,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn gitignore_counts_outside_a_repository_and_platformignore_wins() {
+    fn gitignore_applies_without_repository_and_platformignore_overrides_it() {
         let folder = folder(&[
             (".gitignore", "*.ckpt\ndata/\nkeep.bin\n"),
             (".platformignore", "!keep.bin\nnotes.md\n"),
@@ -536,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repository_above_the_folder_ignores_for_it() {
+    fn applies_ignore_rules_of_parent_repository() {
         let folder = folder(&[
             (".git/config", ""),
             (".gitignore", "*.ckpt\n"),
@@ -547,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_too_large_names_what_to_ignore() {
+    fn oversized_folder_error_lists_largest_entries() {
         let folder = folder(&[
             ("train.py", "x"),
             ("data/a.bin", &"a".repeat(3000)),
@@ -562,32 +570,32 @@ mod tests {
     }
 
     #[test]
-    fn links_that_leave_the_folder_are_refused_by_name() {
+    fn rejects_symlinks_that_escape_the_folder() {
         let folder = folder(&[("sub/a.py", ""), ("ok.py", "")]);
         symlink("../ok.py", folder.path().join("sub/fine")).unwrap();
         assert!(list(folder.path(), DEFAULT_LIMIT_BYTES).is_ok());
         symlink("/etc/passwd", folder.path().join("absolute")).unwrap();
         symlink("../../etc", folder.path().join("sub/up")).unwrap();
-        let refused = list(folder.path(), DEFAULT_LIMIT_BYTES)
+        let error = list(folder.path(), DEFAULT_LIMIT_BYTES)
             .unwrap_err()
             .body
             .message;
         assert!(
-            refused.contains("absolute -> /etc/passwd") && refused.contains("sub/up -> ../../etc"),
-            "{refused}"
+            error.contains("absolute -> /etc/passwd") && error.contains("sub/up -> ../../etc"),
+            "{error}"
         );
         std::fs::write(folder.path().join(".platformignore"), "absolute\nup\n").unwrap();
         assert!(list(folder.path(), DEFAULT_LIMIT_BYTES).is_ok());
     }
 
     #[test]
-    fn a_pipe_or_a_socket_is_refused_by_name() {
+    fn rejects_special_files() {
         let folder = folder(&[("train.py", "")]);
         let _socket = std::os::unix::net::UnixListener::bind(folder.path().join("s")).unwrap();
-        let refused = list(folder.path(), DEFAULT_LIMIT_BYTES)
+        let error = list(folder.path(), DEFAULT_LIMIT_BYTES)
             .unwrap_err()
             .body
             .message;
-        assert!(refused.contains("s (socket)"), "{refused}");
+        assert!(error.contains("s (socket)"), "{error}");
     }
 }

@@ -16,27 +16,27 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-const GIT: &str = ".gitignore";
+const GITIGNORE: &str = ".gitignore";
 /// Rules of the platform's own.
-pub const OWN: &str = ".platformignore";
+pub const PLATFORMIGNORE: &str = ".platformignore";
 /// In git's own folder: rules for one clone of a repository.
 const EXCLUDE: &str = "info/exclude";
 
 /// Packed in no case: what belongs to git, Python and notebooks, as do virtual environments.
-const SKIPPED: [&str; 3] = [".git", "__pycache__", ".ipynb_checkpoints"];
+const SKIPPED_NAMES: [&str; 3] = [".git", "__pycache__", ".ipynb_checkpoints"];
 
 /// The entries of a folder that are packed, each with its whole path, in no order.
 #[derive(Debug)]
-pub struct Packed {
-    entered: Vec<(Folder, ReadDir)>,
-    unknown: Option<String>,
+pub struct PackWalker {
+    stack: Vec<(Folder, ReadDir)>,
+    git_error: Option<String>,
 }
 
 /// A folder with the rules for its entries.
 #[derive(Debug)]
 struct Folder {
     path: PathBuf,
-    rules: Rc<Rules>,
+    rules: Rc<IgnoreRules>,
     repository: Option<Rc<Repository>>,
     /// A rule of git's names the folder or one above it: it is entered for the files that git tracks.
     is_ignored: bool,
@@ -44,15 +44,15 @@ struct Folder {
 
 /// The rules that one folder states, and those above it.
 #[derive(Debug)]
-struct Rules {
+struct IgnoreRules {
     git: Gitignore,
-    own: Gitignore,
+    platform: Gitignore,
     /// Git's rules that lie in no folder of the repository, the nearest first: this clone's and the user's. Only the
     /// topmost folder has them.
-    outside: Vec<Gitignore>,
+    excludes: Vec<Gitignore>,
     /// Git's rules from above end here.
     is_repository: bool,
-    above: Option<Rc<Rules>>,
+    parent: Option<Rc<IgnoreRules>>,
 }
 
 /// What git tracks, asked once a rule names anything.
@@ -62,50 +62,50 @@ struct Repository {
     tracked: OnceCell<Result<BTreeSet<PathBuf>, String>>,
 }
 
-impl Packed {
+impl PackWalker {
     /// Those within a folder, at any depth.
-    pub fn within(folder: &Path) -> Result<Self, Failure> {
-        let mut packed = Self {
-            entered: Vec::new(),
-            unknown: None,
+    pub fn new(folder: &Path) -> Result<Self, Failure> {
+        let mut walker = Self {
+            stack: Vec::new(),
+            git_error: None,
         };
-        packed.enter(Folder::top(folder)?)?;
-        Ok(packed)
+        walker.enter(Folder::top(folder)?)?;
+        Ok(walker)
     }
 
     /// What may be missing, once all have been seen.
     pub fn warning(&self) -> Option<String> {
-        let why = self.unknown.as_ref()?;
+        let reason = self.git_error.as_ref()?;
         Some(format!(
-            "files that git tracks although .gitignore names them are not uploaded, because git does not list them: {why}"
+            "files that git tracks although .gitignore names them are not uploaded, because git does not list them: {reason}"
         ))
     }
 
     fn enter(&mut self, folder: Folder) -> Result<(), Failure> {
         let entries = std::fs::read_dir(&folder.path).map_err(on_path("read", &folder.path))?;
-        self.entered.push((folder, entries));
+        self.stack.push((folder, entries));
         Ok(())
     }
 
     fn next_packed(&mut self) -> Result<Option<PathBuf>, Failure> {
-        while let Some((folder, entries)) = self.entered.last_mut() {
+        while let Some((folder, entries)) = self.stack.last_mut() {
             let Some(entry) = entries.next() else {
-                self.entered.pop();
+                self.stack.pop();
                 continue;
             };
             let entry = entry.map_err(on_path("read", &folder.path))?;
             let path = entry.path();
             let kind = entry.file_type().map_err(on_path("read", &path))?;
-            let is_skipped = SKIPPED.iter().any(|name| entry.file_name() == *name)
+            let is_skipped = SKIPPED_NAMES.iter().any(|name| entry.file_name() == *name)
                 || kind.is_dir() && path.join("pyvenv.cfg").is_file();
-            let is_packed = !is_skipped && folder.packs(&path, kind.is_dir());
-            if self.unknown.is_none() {
-                self.unknown = folder.unknown().map(str::to_owned);
+            let is_packed = !is_skipped && folder.should_pack(&path, kind.is_dir());
+            if self.git_error.is_none() {
+                self.git_error = folder.git_error().map(str::to_owned);
             }
             if is_packed {
                 if kind.is_dir() {
-                    let within = folder.enter(&path)?;
-                    self.enter(within)?;
+                    let child = folder.enter(&path)?;
+                    self.enter(child)?;
                 }
                 return Ok(Some(path));
             }
@@ -114,7 +114,7 @@ impl Packed {
     }
 }
 
-impl Iterator for Packed {
+impl Iterator for PackWalker {
     type Item = Result<PathBuf, Failure>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -125,19 +125,19 @@ impl Iterator for Packed {
 impl Folder {
     /// The folder that is packed. The rules above it count within a git repository, up to its root.
     fn top(path: &Path) -> Result<Self, Failure> {
-        let repository = path.ancestors().find(|above| above.join(".git").exists());
-        let mut above = None;
+        let repository = path.ancestors().find(|parent| parent.join(".git").exists());
+        let mut parent = None;
         let first = repository.unwrap_or(path);
         let between: Vec<&Path> = path
             .ancestors()
             .take_while(|folder| *folder != first)
             .collect();
         for folder in std::iter::once(first).chain(between.into_iter().rev()) {
-            above = Some(Rc::new(Rules::read(folder, above)?));
+            parent = Some(Rc::new(IgnoreRules::read(folder, parent)?));
         }
         Ok(Self {
             path: path.to_owned(),
-            rules: above.expect("there is one folder at least"),
+            rules: parent.expect("there is one folder at least"),
             repository: repository.map(|_| Repository::new(path)),
             is_ignored: false,
         })
@@ -145,15 +145,17 @@ impl Folder {
 
     /// A folder within it.
     fn enter(&self, path: &Path) -> Result<Self, Failure> {
-        let rules = Rules::read(path, Some(Rc::clone(&self.rules)))?;
-        let has_own = rules.is_repository;
-        let is_ignored = !matches!(self.rules.own(path, true), Match::Whitelist(()))
-            && (self.is_ignored || self.rules.git(path, true))
+        let rules = IgnoreRules::read(path, Some(Rc::clone(&self.rules)))?;
+        let is_repository_root = rules.is_repository;
+        let is_ignored = !matches!(
+            self.rules.match_platformignore(path, true),
+            Match::Whitelist(())
+        ) && (self.is_ignored || self.rules.is_git_ignored(path, true))
             && !self.tracks(path);
         Ok(Self {
             path: path.to_owned(),
             rules: Rc::new(rules),
-            repository: match has_own {
+            repository: match is_repository_root {
                 true => Some(Repository::new(path)),
                 false => self.repository.clone(),
             },
@@ -162,12 +164,12 @@ impl Folder {
     }
 
     /// Whether an entry is packed; a folder also for what is tracked within it.
-    fn packs(&self, path: &Path, is_folder: bool) -> bool {
-        match self.rules.own(path, is_folder) {
+    fn should_pack(&self, path: &Path, is_folder: bool) -> bool {
+        match self.rules.match_platformignore(path, is_folder) {
             Match::Ignore(()) => false,
             Match::Whitelist(()) => true,
             Match::None => {
-                !(self.is_ignored || self.rules.git(path, is_folder))
+                !(self.is_ignored || self.rules.is_git_ignored(path, is_folder))
                     || self.tracks(path)
                     || is_folder && self.tracks_within(path)
             }
@@ -175,15 +177,15 @@ impl Folder {
     }
 
     /// Why it is not known what git tracks, if that was asked.
-    fn unknown(&self) -> Option<&str> {
-        let asked = self.repository.as_ref()?.tracked.get()?;
-        asked.as_ref().err().map(String::as_str)
+    fn git_error(&self) -> Option<&str> {
+        let result = self.repository.as_ref()?.tracked.get()?;
+        result.as_ref().err().map(String::as_str)
     }
 
     fn tracked(&self) -> Option<&BTreeSet<PathBuf>> {
         let repository = self.repository.as_ref()?;
-        let ask = || tracked(&repository.folder);
-        repository.tracked.get_or_init(ask).as_ref().ok()
+        let load = || tracked(&repository.folder);
+        repository.tracked.get_or_init(load).as_ref().ok()
     }
 
     fn tracks(&self, path: &Path) -> bool {
@@ -198,39 +200,39 @@ impl Folder {
     }
 }
 
-impl Rules {
-    fn read(folder: &Path, above: Option<Rc<Self>>) -> Result<Self, Failure> {
+impl IgnoreRules {
+    fn read(folder: &Path, parent: Option<Rc<Self>>) -> Result<Self, Failure> {
         let is_repository = folder.join(".git").exists();
-        let outside = match is_repository || above.is_none() {
-            true => files_outside(folder),
+        let excludes = match is_repository || parent.is_none() {
+            true => exclude_files(folder),
             false => Vec::new(),
         };
-        let outside = outside.iter().map(|file| read(folder, file));
+        let excludes = excludes.iter().map(|file| read(folder, file));
         Ok(Self {
-            git: read(folder, &folder.join(GIT))?,
-            own: read(folder, &folder.join(OWN))?,
-            outside: outside.collect::<Result<_, _>>()?,
+            git: read(folder, &folder.join(GITIGNORE))?,
+            platform: read(folder, &folder.join(PLATFORMIGNORE))?,
+            excludes: excludes.collect::<Result<_, _>>()?,
             is_repository,
-            above,
+            parent,
         })
     }
 
     /// What .platformignore says, the nearest first.
-    fn own(&self, path: &Path, is_folder: bool) -> Match<()> {
-        let here = self.own.matched(path, is_folder).map(|_| ());
-        match (&self.above, &here) {
-            (Some(above), Match::None) => above.own(path, is_folder),
+    fn match_platformignore(&self, path: &Path, is_folder: bool) -> Match<()> {
+        let here = self.platform.matched(path, is_folder).map(|_| ());
+        match (&self.parent, &here) {
+            (Some(parent), Match::None) => parent.match_platformignore(path, is_folder),
             _ => here,
         }
     }
 
     /// Whether git's rules name it, the nearest first.
-    fn git(&self, path: &Path, is_folder: bool) -> bool {
-        let here = std::iter::once(&self.git).chain(&self.outside);
+    fn is_git_ignored(&self, path: &Path, is_folder: bool) -> bool {
+        let here = std::iter::once(&self.git).chain(&self.excludes);
         let mut here = here.map(|rules| rules.matched(path, is_folder));
-        match (&self.above, here.find(|matched| !matched.is_none())) {
+        match (&self.parent, here.find(|matched| !matched.is_none())) {
             (_, Some(matched)) => matched.is_ignore(),
-            (Some(above), None) if !self.is_repository => above.git(path, is_folder),
+            (Some(parent), None) if !self.is_repository => parent.is_git_ignored(path, is_folder),
             _ => false,
         }
     }
@@ -250,44 +252,49 @@ fn read(folder: &Path, path: &Path) -> Result<Gitignore, Failure> {
     if !path.is_file() {
         return Ok(Gitignore::empty());
     }
-    let refused = |why: String| {
+    let invalid_rules = |reason: String| {
         Failure::usage(format!(
-            "{}: {why}, so it is not known which files stay here",
+            "{}: {reason}, so it is not known which files stay here",
             path.display()
         ))
     };
     let bytes = std::fs::read(path).map_err(on_path("read", path))?;
-    let text = text::decode_but_comments(&bytes, |line| line.starts_with(b"#").then_some(0))
-        .map_err(|error| refused(error.to_string()).hint("save the file as UTF-8"))?;
+    let text = text::decode_ignoring_comments(&bytes, |line| line.starts_with(b"#").then_some(0))
+        .map_err(|error| invalid_rules(error.to_string()).hint("save the file as UTF-8"))?;
     let mut rules = GitignoreBuilder::new(folder);
     for (at, line) in text.lines().enumerate() {
         rules
             .add_line(None, line)
-            .map_err(|error| refused(format!("line {}: {error}", at + 1)))?;
+            .map_err(|error| invalid_rules(format!("line {}: {error}", at + 1)))?;
     }
-    rules.build().map_err(|error| refused(error.to_string()))
+    rules
+        .build()
+        .map_err(|error| invalid_rules(error.to_string()))
 }
 
 /// Where git has rules for a folder that lie outside of it, the nearest first.
-fn files_outside(folder: &Path) -> Vec<PathBuf> {
-    let line = |said: Vec<u8>| {
-        let said = said.strip_suffix(b"\n").unwrap_or(&said).to_vec();
-        PathBuf::from(OsString::from_vec(said))
+fn exclude_files(folder: &Path) -> Vec<PathBuf> {
+    let line = |output: Vec<u8>| {
+        let output = output.strip_suffix(b"\n").unwrap_or(&output).to_vec();
+        PathBuf::from(OsString::from_vec(output))
     };
     let mut files = Vec::new();
-    let own = folder.join(".git");
-    if own.exists() {
+    let git_dir = folder.join(".git");
+    if git_dir.exists() {
         // Of a worktree or a submodule it lies elsewhere.
-        let said = git(folder, &["rev-parse", "--git-path", EXCLUDE]);
-        files.push(said.map_or_else(|_| own.join(EXCLUDE), |said| folder.join(line(said))));
+        let output = git(folder, &["rev-parse", "--git-path", EXCLUDE]);
+        files.push(output.map_or_else(
+            |_| git_dir.join(EXCLUDE),
+            |output| folder.join(line(output)),
+        ));
     }
     // Git fails where nothing is set, and then there is a usual place.
-    let users = git(
+    let user_excludes = git(
         folder,
         &["config", "--type=path", "--get", "core.excludesFile"],
     );
-    let users = users.ok().map(|said| folder.join(line(said)));
-    files.extend(users.or_else(gitconfig_excludes_path));
+    let user_excludes = user_excludes.ok().map(|output| folder.join(line(output)));
+    files.extend(user_excludes.or_else(gitconfig_excludes_path));
     files
 }
 
@@ -307,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_counts_whatever_the_encoding_of_its_file() {
+    fn reads_ignore_files_in_any_encoding() {
         let utf_16 = |text: &str| -> Vec<u8> {
             let marked = format!("\u{feff}{text}");
             marked.encode_utf16().flat_map(u16::to_le_bytes).collect()
@@ -317,7 +324,7 @@ mod tests {
             b"\xef\xbb\xbfsecret.env\r\n".to_vec(),
             utf_16("# für alle\r\nsecret.env\r\n"),
         ] {
-            for name in [GIT, OWN] {
+            for name in [GITIGNORE, PLATFORMIGNORE] {
                 let folder = folder(&[("secret.env", ""), ("train.py", "")]);
                 std::fs::write(folder.path().join(name), &rules).unwrap();
                 assert_eq!(packed(folder.path()), [name, "train.py"]);
@@ -326,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_rules_that_cannot_be_read_is_refused_by_name() {
+    fn rejects_unreadable_ignore_file() {
         for rules in [
             &b"f\xfcr.env\nsecret.env\n"[..],
             b"data/\ns\0e\0c\0r\0e\0t\0\n\0",
@@ -334,14 +341,14 @@ mod tests {
         ] {
             let folder = folder(&[("sub/secret.env", "")]);
             std::fs::write(folder.path().join("sub/.gitignore"), rules).unwrap();
-            let refused = super::super::list(folder.path(), super::super::DEFAULT_LIMIT_BYTES);
-            let message = refused.unwrap_err().body.message;
+            let error = super::super::list(folder.path(), super::super::DEFAULT_LIMIT_BYTES);
+            let message = error.unwrap_err().body.message;
             assert!(message.contains("sub/.gitignore: line "), "{message}");
         }
     }
 
     #[test]
-    fn what_git_tracks_is_packed_whatever_its_rules_say() {
+    fn packs_tracked_files_despite_gitignore() {
         let folder = folder(&[
             (".gitignore", "*.csv\ndata/\nwork/out/\n"),
             (".platformignore", "private.csv\n"),
@@ -377,12 +384,15 @@ mod tests {
     }
 
     #[test]
-    fn rules_of_a_clone_and_of_its_user_count_after_those_of_the_folder() {
+    fn gitignore_overrides_clone_and_user_excludes() {
         let outside = folder(&[("rules", "*.key\n*.env\n")]);
         let rules = outside.path().join("rules").display().to_string();
         // Git's own folder is a file where it lies elsewhere, as in a worktree.
-        let elsewhere = format!("--separate-git-dir={}/git", outside.path().display());
-        for initialise in [&["init", "--quiet"][..], &["init", "--quiet", &elsewhere]] {
+        let separate_git_dir = format!("--separate-git-dir={}/git", outside.path().display());
+        for initialise in [
+            &["init", "--quiet"][..],
+            &["init", "--quiet", &separate_git_dir],
+        ] {
             let folder = folder(&[
                 (".gitignore", "!shown.env\n"),
                 ("project/secret.env", ""),

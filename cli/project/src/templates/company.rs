@@ -1,6 +1,6 @@
 //! A company's own templates: the policy names their folder, or a commit of a git repository.
 
-use super::{File, Template, of_files};
+use super::{File, Template, from_files};
 use cli_output::failure::{Failure, on_path};
 use std::borrow::Cow;
 use std::fs;
@@ -10,37 +10,37 @@ use std::process::Command;
 use tar::{Archive, EntryType};
 
 /// Sample data included. What is larger belongs on storage that runs can read.
-const LARGEST_BYTES: u64 = 50 << 20;
+const MAX_TOTAL_BYTES: u64 = 50 << 20;
 
 /// The templates at a place that the policy names, or why there are none. A commit is kept in the cache for ever.
-pub fn read(place: &str, cache: &Path) -> Result<Vec<Template>, Failure> {
-    let files = match place.rsplit_once('#') {
-        Some((url, commit)) => of_commit(url, commit, cache)?,
-        None => of_folder(Path::new(place))?,
+pub fn read(location: &str, cache: &Path) -> Result<Vec<Template>, Failure> {
+    let files = match location.rsplit_once('#') {
+        Some((url, commit)) => read_commit(url, commit, cache)?,
+        None => read_folder(Path::new(location))?,
     };
-    of_files(files).into_iter().collect()
+    from_files(files).into_iter().collect()
 }
 
 /// The files below a folder, by their path in it.
-pub fn of_folder(root: &Path) -> Result<Vec<File>, Failure> {
+pub fn read_folder(root: &Path) -> Result<Vec<File>, Failure> {
     let mut files = Vec::new();
-    let mut left_bytes = LARGEST_BYTES;
+    let mut remaining_bytes = MAX_TOTAL_BYTES;
     let mut folders = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).map_err(on_path("read", &folder))? {
             let entry = entry.map_err(on_path("read", &folder))?;
             let path = entry.path();
-            let about = fs::symlink_metadata(&path).map_err(on_path("read", &path))?;
+            let metadata = fs::symlink_metadata(&path).map_err(on_path("read", &path))?;
             let name = path.strip_prefix(root).unwrap_or(&path);
-            if about.is_dir() {
+            if metadata.is_dir() {
                 let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
                 folders.extend((!is_hidden).then_some(path));
-            } else if about.is_file() {
-                left_bytes = less(left_bytes, about.len())?;
+            } else if metadata.is_file() {
+                remaining_bytes = deduct_size(remaining_bytes, metadata.len())?;
                 let content = fs::read(&path).map_err(on_path("read", &path))?;
                 files.push((name.to_owned(), Cow::Owned(content)));
             } else {
-                return Err(no_file(name));
+                return Err(not_a_regular_file(name));
             }
         }
     }
@@ -48,45 +48,45 @@ pub fn of_folder(root: &Path) -> Result<Vec<File>, Failure> {
     Ok(files)
 }
 
-fn less(left_bytes: u64, bytes: u64) -> Result<u64, Failure> {
-    left_bytes.checked_sub(bytes).ok_or_else(|| {
+fn deduct_size(remaining_bytes: u64, bytes: u64) -> Result<u64, Failure> {
+    remaining_bytes.checked_sub(bytes).ok_or_else(|| {
         Failure::error("the templates are larger than 50 MiB")
             .hint("keep large data on storage that runs can read")
     })
 }
 
 /// A link could lead to any file of whoever makes a project.
-fn no_file(path: &Path) -> Failure {
+fn not_a_regular_file(path: &Path) -> Failure {
     Failure::error(format!("{} is a link or no file", path.display()))
         .allowed("files and folders in templates")
 }
 
 /// The files of a commit, as `git archive` packs them: nothing is checked out, so neither hooks nor filters nor submodules
 /// of the repository come into play.
-fn of_commit(url: &str, commit: &str, cache: &Path) -> Result<Vec<File>, Failure> {
-    let packed = cache.join(format!("{commit}.tar"));
-    if !packed.is_file() {
+fn read_commit(url: &str, commit: &str, cache: &Path) -> Result<Vec<File>, Failure> {
+    let tarball = cache.join(format!("{commit}.tar"));
+    if !tarball.is_file() {
         fs::create_dir_all(cache).map_err(on_path("create", cache))?;
         let repository = cache.join(format!("{commit}.{}.git", std::process::id()));
         let partial = repository.with_extension("tar");
         let fetched = fetch(url, commit, &repository, &partial);
         let _ = fs::remove_dir_all(&repository);
         fetched?;
-        fs::rename(&partial, &packed).map_err(on_path("write", &packed))?;
+        fs::rename(&partial, &tarball).map_err(on_path("write", &tarball))?;
     }
-    unpack(&packed)
+    unpack(&tarball)
 }
 
-fn fetch(url: &str, commit: &str, repository: &Path, packed: &Path) -> Result<(), Failure> {
+fn fetch(url: &str, commit: &str, repository: &Path, tarball: &Path) -> Result<(), Failure> {
     git(Command::new("git")
         .args(["init", "--quiet", "--bare"])
         .arg(repository))?;
-    let inside = || {
+    let git_in_repository = || {
         let mut git = Command::new("git");
         git.arg("-C").arg(repository);
         git
     };
-    git(inside().args([
+    git(git_in_repository().args([
         "fetch",
         "--quiet",
         "--depth=1",
@@ -95,40 +95,40 @@ fn fetch(url: &str, commit: &str, repository: &Path, packed: &Path) -> Result<()
         url,
         commit,
     ]))?;
-    git(inside()
+    git(git_in_repository()
         .args(["archive", "--format=tar", "--output"])
-        .arg(packed)
+        .arg(tarball)
         .arg(commit))
 }
 
 fn git(command: &mut Command) -> Result<(), Failure> {
     // A question for a password would wait for ever where nobody sees it.
     command.env("GIT_TERMINAL_PROMPT", "0");
-    let ended = command
+    let output = command
         .output()
         .map_err(|error| Failure::error(format!("git does not start: {error}")))?;
-    if ended.status.success() {
+    if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&ended.stderr);
-    let last = said.trim().lines().last().unwrap_or("git failed");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let last = stderr.trim().lines().last().unwrap_or("git failed");
     Err(Failure::error(last.to_owned()).hint("git must be able to read the repository from here"))
 }
 
-fn unpack(packed: &Path) -> Result<Vec<File>, Failure> {
-    let failed = |error| on_path("read", packed)(error);
-    let mut archive = Archive::new(fs::File::open(packed).map_err(failed)?);
+fn unpack(tarball: &Path) -> Result<Vec<File>, Failure> {
+    let failed = |error| on_path("read", tarball)(error);
+    let mut archive = Archive::new(fs::File::open(tarball).map_err(failed)?);
     let mut files = Vec::new();
-    let mut left_bytes = LARGEST_BYTES;
+    let mut remaining_bytes = MAX_TOTAL_BYTES;
     for entry in archive.entries().map_err(failed)? {
         let mut entry = entry.map_err(failed)?;
         let path: PathBuf = entry.path().map_err(failed)?.into_owned();
         match entry.header().entry_type() {
             EntryType::Directory | EntryType::XGlobalHeader => continue,
-            EntryType::Regular if path.components().all(is_name) => {}
-            _ => return Err(no_file(&path)),
+            EntryType::Regular if path.components().all(is_normal_component) => {}
+            _ => return Err(not_a_regular_file(&path)),
         }
-        left_bytes = less(left_bytes, entry.size())?;
+        remaining_bytes = deduct_size(remaining_bytes, entry.size())?;
         let mut content = Vec::new();
         entry.read_to_end(&mut content).map_err(failed)?;
         files.push((path, Cow::Owned(content)));
@@ -136,7 +136,7 @@ fn unpack(packed: &Path) -> Result<Vec<File>, Failure> {
     Ok(files)
 }
 
-fn is_name(part: Component<'_>) -> bool {
+fn is_normal_component(part: Component<'_>) -> bool {
     matches!(part, Component::Normal(_))
 }
 
@@ -154,40 +154,40 @@ mod tests {
     }
 
     #[test]
-    fn templates_come_from_a_folder_without_links() {
+    fn loads_from_folder_and_rejects_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         template(folder.path());
-        let place = folder.path().display().to_string();
-        let found = read(&place, folder.path()).unwrap();
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].name, "ours");
+        let location = folder.path().display().to_string();
+        let templates = read(&location, folder.path()).unwrap();
+        assert_eq!(templates.len(), 1);
+        assert_eq!(templates[0].name, "ours");
         std::os::unix::fs::symlink("/etc/passwd", folder.path().join("ours/project/data")).unwrap();
-        assert!(read(&place, folder.path()).is_err());
+        assert!(read(&location, folder.path()).is_err());
     }
 
     #[test]
-    fn templates_come_from_a_commit_and_are_kept() {
+    fn loads_from_commit_and_caches_it() {
         let (folder, cache) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         template(folder.path());
-        let said = |arguments: &[&str]| {
+        let run_git = |arguments: &[&str]| {
             let mut git = Command::new("git");
             git.arg("-C")
                 .arg(folder.path())
                 .args(["-c", "user.name=a", "-c", "user.email=a@b"]);
-            let ended = git.args(arguments).output().unwrap();
-            assert!(ended.status.success(), "{ended:?}");
-            String::from_utf8(ended.stdout).unwrap().trim().to_owned()
+            let output = git.args(arguments).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).unwrap().trim().to_owned()
         };
-        said(&["init", "--quiet"]);
-        said(&["add", "."]);
-        said(&["commit", "--quiet", "--message", "one"]);
-        let place = format!(
+        run_git(&["init", "--quiet"]);
+        run_git(&["add", "."]);
+        run_git(&["commit", "--quiet", "--message", "one"]);
+        let location = format!(
             "file://{}#{}",
             folder.path().display(),
-            said(&["rev-parse", "HEAD"])
+            run_git(&["rev-parse", "HEAD"])
         );
-        assert_eq!(read(&place, cache.path()).unwrap()[0].name, "ours");
+        assert_eq!(read(&location, cache.path()).unwrap()[0].name, "ours");
         drop(folder);
-        assert_eq!(read(&place, cache.path()).unwrap().len(), 1);
+        assert_eq!(read(&location, cache.path()).unwrap().len(), 1);
     }
 }

@@ -19,17 +19,17 @@ use std::path::{Path, PathBuf};
 static BUILT_IN: Dir = include_dir!("$CARGO_MANIFEST_DIR/../../templates");
 
 /// What a project remembers of its beginning, in its folder.
-pub const RECORD: &str = ".platform.json";
+pub const METADATA_FILE: &str = ".platform.json";
 /// Ending of the files that the variables go into.
-const RENDERED: &str = "jinja";
-const ABOUT: &str = "template.toml";
+const TEMPLATE_EXTENSION: &str = "jinja";
+const MANIFEST_FILE: &str = "template.toml";
 /// What Python leaves in a folder of code.
-const LEFT_BY_TOOLS: [&str; 3] = ["__pycache__", ".pytest_cache", ".ruff_cache"];
+const TOOL_CACHE_FOLDERS: [&str; 3] = ["__pycache__", ".pytest_cache", ".ruff_cache"];
 
 /// `template.toml`.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct About {
+pub struct TemplateManifest {
     /// One sentence.
     pub description: String,
     /// What a run with real data costs: `$2–10 on CPU`.
@@ -47,7 +47,7 @@ pub struct About {
 pub struct Variable {
     /// What it takes.
     #[serde(rename = "type")]
-    pub kind: Kind,
+    pub kind: VariableKind,
     /// Its value unless somebody says another.
     pub default: Value,
     /// For people.
@@ -57,7 +57,7 @@ pub struct Variable {
 /// What a variable takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum VariableKind {
     /// Any text.
     Text,
     /// The path of a file or folder.
@@ -68,7 +68,7 @@ pub enum Kind {
 
 /// `.platform.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Record {
+pub struct ProjectMetadata {
     /// Its models are registered by this name.
     pub project_name: String,
     /// Template that it was made from.
@@ -87,7 +87,7 @@ pub struct Template {
     /// Name.
     pub name: String,
     /// What it is, and what it asks.
-    pub about: About,
+    pub manifest: TemplateManifest,
     /// Files of the project, by their path in it.
     files: Vec<File>,
 }
@@ -96,7 +96,7 @@ pub struct Template {
 pub fn built_in() -> Result<Vec<Template>, Failure> {
     let mut files = Vec::new();
     collect(&BUILT_IN, &mut files);
-    of_files(files).into_iter().collect()
+    from_files(files).into_iter().collect()
 }
 
 fn collect(folder: &'static Dir<'static>, files: &mut Vec<File>) {
@@ -111,7 +111,7 @@ fn collect(folder: &'static Dir<'static>, files: &mut Vec<File>) {
 }
 
 /// The template of a name.
-pub fn named(mut all: Vec<Template>, name: &str) -> Result<Template, Failure> {
+pub fn find_by_name(mut all: Vec<Template>, name: &str) -> Result<Template, Failure> {
     match all.iter().position(|template| template.name == name) {
         Some(at) => Ok(all.swap_remove(at)),
         None => {
@@ -125,7 +125,7 @@ pub fn named(mut all: Vec<Template>, name: &str) -> Result<Template, Failure> {
 
 /// The templates in a folder, each with what is wrong with it: every folder there is one. Files
 /// beside them are for people, and hidden folders for tools.
-pub fn of_files(files: Vec<File>) -> Vec<Result<Template, Failure>> {
+pub fn from_files(files: Vec<File>) -> Vec<Result<Template, Failure>> {
     let mut by_name: BTreeMap<String, Vec<File>> = BTreeMap::new();
     for (path, content) in files {
         let mut parts = path.iter();
@@ -135,9 +135,9 @@ pub fn of_files(files: Vec<File>) -> Vec<Result<Template, Failure>> {
             .to_string_lossy()
             .into_owned();
         let rest: PathBuf = parts.collect();
-        let is_left_by_tools = |part: &OsStr| LEFT_BY_TOOLS.iter().any(|left| part == *left);
+        let is_tool_cache = |part: &OsStr| TOOL_CACHE_FOLDERS.iter().any(|left| part == *left);
         let is_hidden = name.starts_with('.') || rest.as_os_str().is_empty();
-        if !is_hidden && !rest.iter().any(is_left_by_tools) {
+        if !is_hidden && !rest.iter().any(is_tool_cache) {
             by_name.entry(name).or_default().push((rest, content));
         }
     }
@@ -147,28 +147,35 @@ pub fn of_files(files: Vec<File>) -> Vec<Result<Template, Failure>> {
 
 impl Template {
     fn read(name: String, files: Vec<File>) -> Result<Template, Failure> {
-        let wrong = |why: String| Failure::error(format!("template {name}: {why}"));
-        let about = files.iter().find(|(path, _)| path == Path::new(ABOUT));
-        let (_, about) = about.ok_or_else(|| wrong(format!("{ABOUT} is missing")))?;
-        let about: About = toml::from_str(&String::from_utf8_lossy(about))
-            .map_err(|error| wrong(error.to_string().trim_end().to_owned()))?;
+        let invalid = |reason: String| Failure::error(format!("template {name}: {reason}"));
+        let manifest = files
+            .iter()
+            .find(|(path, _)| path == Path::new(MANIFEST_FILE));
+        let (_, manifest) =
+            manifest.ok_or_else(|| invalid(format!("{MANIFEST_FILE} is missing")))?;
+        let manifest: TemplateManifest = toml::from_str(&String::from_utf8_lossy(manifest))
+            .map_err(|error| invalid(error.to_string().trim_end().to_owned()))?;
         let in_project = |(path, content): File| {
             let path = path.strip_prefix("project").ok()?.to_owned();
             Some((path, content))
         };
         let files: Vec<File> = files.into_iter().filter_map(in_project).collect();
         if files.is_empty() {
-            return Err(wrong(
+            return Err(invalid(
                 "there are no files in its folder project/".to_owned(),
             ));
         }
-        Ok(Template { name, about, files })
+        Ok(Template {
+            name,
+            manifest,
+            files,
+        })
     }
 
     /// The value of each variable: as typed, else its default.
-    pub fn values(&self, typed: &[(String, String)]) -> Result<Map<String, Value>, Failure> {
-        let known = &self.about.variables;
-        if let Some((name, _)) = typed.iter().find(|(name, _)| !known.contains_key(name)) {
+    pub fn values(&self, inputs: &[(String, String)]) -> Result<Map<String, Value>, Failure> {
+        let known = &self.manifest.variables;
+        if let Some((name, _)) = inputs.iter().find(|(name, _)| !known.contains_key(name)) {
             let names: Vec<&str> = known.keys().map(String::as_str).collect();
             return Err(
                 Failure::usage(format!("template {} has no variable `{name}`", self.name))
@@ -177,8 +184,8 @@ impl Template {
         }
         let value = |(name, variable): (&String, &Variable)| {
             // Of two for one variable the last counts.
-            let said = typed.iter().rfind(|(other, _)| other == name);
-            let value = match said {
+            let input = inputs.iter().rfind(|(other, _)| other == name);
+            let value = match input {
                 None => variable.default.clone(),
                 Some((_, text)) => variable.read(name, text)?,
             };
@@ -199,21 +206,25 @@ impl Template {
         environment.set_undefined_behavior(UndefinedBehavior::Strict);
         environment.set_keep_trailing_newline(true);
         let file = |(path, content): &File| {
-            if path.extension().is_none_or(|ending| ending != RENDERED) {
+            if path
+                .extension()
+                .is_none_or(|extension| extension != TEMPLATE_EXTENSION)
+            {
                 return Ok((path.clone(), content.to_vec()));
             }
             let path = path.with_extension("");
             let name = path.display().to_string();
-            let wrong = |why: String| Failure::error(format!("template {}: {why}", self.name));
+            let invalid =
+                |reason: String| Failure::error(format!("template {}: {reason}", self.name));
             if !name.ends_with(".yaml") && !name.ends_with(".json") {
-                return Err(wrong(format!(
+                return Err(invalid(format!(
                     "{name} takes no variables: only YAML and JSON do"
                 )));
             }
             let text = String::from_utf8_lossy(content);
             // By its name it is known to be YAML or JSON, and each value is written as JSON.
             let text = environment.render_named_str(&name, &text, &values);
-            let text = text.map_err(|error| wrong(error.to_string()))?;
+            let text = text.map_err(|error| invalid(error.to_string()))?;
             Ok((path, text.into_bytes()))
         };
         self.files.iter().map(file).collect()
@@ -222,23 +233,27 @@ impl Template {
 
 impl Variable {
     fn read(&self, name: &str, text: &str) -> Result<Value, Failure> {
-        let wrong = |allowed: &str| {
+        let invalid = |allowed: &str| {
             Failure::usage(format!("`{text}` is no value for {name}")).allowed(allowed)
         };
         match self.kind {
-            Kind::Text | Kind::Path if text.trim().is_empty() => Err(wrong("a text")),
-            Kind::Text | Kind::Path => Ok(text.into()),
-            Kind::Integer => {
+            VariableKind::Text | VariableKind::Path if text.trim().is_empty() => {
+                Err(invalid("a text"))
+            }
+            VariableKind::Text | VariableKind::Path => Ok(text.into()),
+            VariableKind::Integer => {
                 let number = text.trim().parse::<i64>();
-                number.map(Value::from).map_err(|_| wrong("a whole number"))
+                number
+                    .map(Value::from)
+                    .map_err(|_| invalid("a whole number"))
             }
         }
     }
 }
 
 /// What the project in a folder remembers of its beginning.
-pub fn project(folder: &Path) -> Result<Record, Failure> {
-    let path = folder.join(RECORD);
+pub fn project(folder: &Path) -> Result<ProjectMetadata, Failure> {
+    let path = folder.join(METADATA_FILE);
     if !path.exists() {
         return Err(Failure::usage(
             "no model is named, and this folder is no project of `platform new`",
@@ -246,7 +261,7 @@ pub fn project(folder: &Path) -> Result<Record, Failure> {
         .hint("platform deploy NAME; see the names with: platform models list"));
     }
     serde_json::from_str(&read_text(&path)?)
-        .map_err(|error| Failure::usage(format!("{RECORD} cannot be read: {error}")))
+        .map_err(|error| Failure::usage(format!("{METADATA_FILE} cannot be read: {error}")))
 }
 
 #[cfg(test)]
@@ -254,12 +269,12 @@ mod tests {
     use super::*;
 
     fn template(file: &'static str, text: &'static str) -> Template {
-        let about = "description = 'd'\ncost = 'c'\ntime = 't'\n\
+        let manifest = "description = 'd'\ncost = 'c'\ntime = 't'\n\
                      [variables.path]\ntype = 'path'\ndefault = 'data.csv'\ndescription = 'd'\n\
                      [variables.labels]\ntype = 'integer'\ndefault = 2\ndescription = 'd'\n";
         Template {
             name: "t".to_owned(),
-            about: toml::from_str(about).unwrap(),
+            manifest: toml::from_str(manifest).unwrap(),
             files: vec![
                 (file.into(), Cow::Borrowed(text.as_bytes())),
                 ("a.py".into(), Cow::Borrowed(b"{{ path }}")),
@@ -267,18 +282,18 @@ mod tests {
         }
     }
 
-    fn typed(name: &str, value: &str) -> Vec<(String, String)> {
+    fn inputs(name: &str, value: &str) -> Vec<(String, String)> {
         vec![(name.to_owned(), value.to_owned())]
     }
 
     #[test]
-    fn a_text_stays_a_text_whatever_is_typed() {
+    fn escapes_variable_values_in_yaml() {
         let template = template(
             "config.yaml.jinja",
             "path: {{ path }}\nlabels: {{ labels }}\n",
         );
         let hostile = "x\"\nlabels: !!python/object:os.system {{ 7 * 7 }} é";
-        let values = template.values(&typed("path", hostile)).unwrap();
+        let values = template.values(&inputs("path", hostile)).unwrap();
         let files = template.render("p", &values).unwrap();
         let config = String::from_utf8(files[Path::new("config.yaml")].clone()).unwrap();
         // One line each, and JSON is YAML.
@@ -293,15 +308,15 @@ mod tests {
     }
 
     #[test]
-    fn what_a_template_does_not_ask_or_cannot_take_is_refused() {
+    fn rejects_unknown_variables_and_invalid_values() {
         let known = template("config.yaml.jinja", "");
         for (name, value, allowed) in [
             ("label", "3", "labels, path"),
             ("labels", "three", "a whole number"),
             ("path", " ", "a text"),
         ] {
-            let refused = known.values(&typed(name, value)).unwrap_err();
-            assert_eq!(refused.body.allowed.as_deref(), Some(allowed));
+            let error = known.values(&inputs(name, value)).unwrap_err();
+            assert_eq!(error.body.allowed.as_deref(), Some(allowed));
         }
         let code = template("train.py.jinja", "print({{ path }})");
         let values = code.values(&[]).unwrap();
@@ -311,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn every_template_makes_a_project() {
+    fn every_built_in_template_renders() {
         for template in built_in().unwrap() {
             let values = template.values(&[]).unwrap();
             let files = template.render("my-project", &values).unwrap();

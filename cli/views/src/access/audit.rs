@@ -12,7 +12,7 @@ use std::fmt;
 
 /// The first entry that does not fit, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Misfit {
+pub struct ChainBreak {
     /// Number of the entry.
     pub sequence: u64,
     /// What is wrong with it.
@@ -21,7 +21,7 @@ pub struct Misfit {
 
 /// What was found.
 #[derive(Debug, Serialize)]
-pub struct Verdict {
+pub struct AuditVerification {
     /// Every entry fits the one before, and the last is the cluster's own.
     pub holds: bool,
     /// Entries that were read and fit.
@@ -32,14 +32,14 @@ pub struct Verdict {
     pub waiting: u64,
     /// What does not fit.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub first_misfit: Option<Misfit>,
+    pub first_misfit: Option<ChainBreak>,
     /// Each coordinator has books of its own, which lack what came in while others led.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_parts: bool,
 }
 
 /// Characters of a detail that a table shows: a whole policy is one too.
-const SHOWN_DETAIL: usize = 100;
+const MAX_DETAIL_CHARS: usize = 100;
 
 /// `platform audit list`.
 pub fn entries(page: &AuditPage, is_full: bool, paint: Paint) -> String {
@@ -80,14 +80,14 @@ pub fn waiting(count: u64) -> String {
 }
 
 fn row(entry: &AuditEntry) -> Vec<String> {
-    let words = words(&entry.detail);
-    let mut detail: String = words.chars().take(SHOWN_DETAIL).collect();
-    if detail.len() < words.len() {
+    let text = format_detail(&entry.detail);
+    let mut detail: String = text.chars().take(MAX_DETAIL_CHARS).collect();
+    if detail.len() < text.len() {
         detail.push('…');
     }
     vec![
         entry.sequence.to_string(),
-        amounts::moment(entry.at_us),
+        amounts::utc_timestamp(entry.at_us),
         plain(&entry.actor),
         plain(&entry.action),
         plain(&entry.subject),
@@ -96,11 +96,11 @@ fn row(entry: &AuditEntry) -> Vec<String> {
 }
 
 /// A detail for people: `reason="a fan" serving.replicas=2→3`. Entries of earlier releases have such a text themselves.
-fn words(detail: &str) -> Cow<'_, str> {
-    let Ok(Record(values)) = serde_json::from_str(detail) else {
+fn format_detail(detail: &str) -> Cow<'_, str> {
+    let Ok(DetailFields(values)) = serde_json::from_str(detail) else {
         return Cow::Borrowed(detail);
     };
-    let said = values.iter().map(|(name, value)| match value {
+    let fields = values.iter().map(|(name, value)| match value {
         Value::Object(change) if change.len() == 2 => {
             match (change.get("from"), change.get("to")) {
                 (Some(from), Some(to)) => format!("{name}={from}→{to}"),
@@ -109,36 +109,36 @@ fn words(detail: &str) -> Cow<'_, str> {
         }
         value => format!("{name}={value}"),
     });
-    Cow::Owned(said.collect::<Vec<_>>().join(" "))
+    Cow::Owned(fields.collect::<Vec<_>>().join(" "))
 }
 
 /// The named values of a detail, in their order.
-struct Record(Vec<(String, Value)>);
+struct DetailFields(Vec<(String, Value)>);
 
-impl<'de> Deserialize<'de> for Record {
+impl<'de> Deserialize<'de> for DetailFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Values;
-        impl<'de> Visitor<'de> for Values {
-            type Value = Record;
+        struct FieldsVisitor;
+        impl<'de> Visitor<'de> for FieldsVisitor {
+            type Value = DetailFields;
 
             fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
                 formatter.write_str("an object")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Record, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<DetailFields, A::Error> {
                 let mut values = Vec::new();
                 while let Some(value) = map.next_entry()? {
                     values.push(value);
                 }
-                Ok(Record(values))
+                Ok(DetailFields(values))
             }
         }
-        deserializer.deserialize_map(Values)
+        deserializer.deserialize_map(FieldsVisitor)
     }
 }
 
 /// The first line of exported CSV.
-pub const CSV_HEAD: &str = "entry,at,at_us,actor,action,subject,detail,previous,hash\r\n";
+pub const CSV_HEADER: &str = "entry,at,at_us,actor,action,subject,detail,previous,hash\r\n";
 
 /// Entries as rows of CSV.
 pub fn csv_rows(entries: &[AuditEntry]) -> String {
@@ -177,12 +177,12 @@ pub fn json_lines(entries: &[AuditEntry]) -> Result<String, Failure> {
 }
 
 /// `platform audit verify`.
-pub fn verdict(verdict: &Verdict) -> String {
+pub fn verdict(verdict: &AuditVerification) -> String {
     let waiting = match verdict.waiting {
         0 => String::new(),
         count => waiting(count),
     };
-    let Some(misfit) = &verdict.first_misfit else {
+    let Some(chain_break) = &verdict.first_misfit else {
         return pairs(&[
             ("chain", "whole".to_owned()),
             ("entries", verdict.entries.to_string()),
@@ -199,8 +199,8 @@ pub fn verdict(verdict: &Verdict) -> String {
     };
     pairs(&[
         ("chain", "broken".to_owned()),
-        ("at entry", misfit.sequence.to_string()),
-        ("why", plain(&misfit.why)),
+        ("at entry", chain_break.sequence.to_string()),
+        ("why", plain(&chain_break.why)),
         ("hint", in_parts.to_owned()),
         ("before it", format!("{} entries fit", verdict.entries)),
         ("besides", waiting),
@@ -245,14 +245,14 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_shown_in_words_and_in_its_own_order() {
+    fn formats_detail_fields_in_original_order() {
         let detail = r#"{"reason":"a \"fan\"","grace_ms":60000,"serving.replicas":{"from":2,"to":3},"tags":{"team":"nlp"}}"#;
         assert_eq!(
-            words(detail),
+            format_detail(detail),
             r#"reason="a \"fan\"" grace_ms=60000 serving.replicas=2→3 tags={"team":"nlp"}"#
         );
-        assert_eq!(words("reason=\"a fan\""), "reason=\"a fan\"");
-        assert_eq!(words(""), "");
+        assert_eq!(format_detail("reason=\"a fan\""), "reason=\"a fan\"");
+        assert_eq!(format_detail(""), "");
     }
 
     #[test]
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_verdict_says_where_the_chain_breaks_and_why() {
-        let whole = Verdict {
+        let whole = AuditVerification {
             holds: true,
             entries: 12,
             hash: "ab".repeat(32),
@@ -272,10 +272,10 @@ mod tests {
             in_parts: false,
         };
         insta::assert_snapshot!(verdict(&whole));
-        let broken = Verdict {
+        let broken = AuditVerification {
             holds: false,
             entries: 4,
-            first_misfit: Some(Misfit {
+            first_misfit: Some(ChainBreak {
                 sequence: 5,
                 why: "it is missing".to_owned(),
             }),

@@ -4,5 +4,5 @@ pub mod audit;
 pub(crate) mod sso;
 mod tokens;
 
-pub use sso::{accounts, sign_on};
+pub use sso::{accounts, sso_settings};
 pub use tokens::*;

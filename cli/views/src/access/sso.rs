@@ -3,11 +3,11 @@
 use cli_output::Paint;
 use cli_output::amounts::ago;
 use cli_output::tables::{pairs, plain, ranked_table, table};
-use platform_proto::http::{AccountView, SIGN_ON_CALLBACK, SignOnPolicy};
+use platform_proto::http::{AccountView, SSO_CALLBACK_PATH, SignOnPolicy};
 use platform_spec::duration_ms;
 
 /// The line of `platform policy show`. Empty without a provider.
-pub(crate) fn in_policy(policy: Option<&SignOnPolicy>) -> String {
+pub(crate) fn policy_row(policy: Option<&SignOnPolicy>) -> String {
     let Some(policy) = policy else {
         return String::new();
     };
@@ -22,7 +22,7 @@ pub(crate) fn in_policy(policy: Option<&SignOnPolicy>) -> String {
 }
 
 /// `platform sso show`.
-pub fn sign_on(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
+pub fn sso_settings(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
     let Some(policy) = policy else {
         return "sign-on is off; set a provider with: platform sso set\n".to_owned();
     };
@@ -31,7 +31,7 @@ pub fn sign_on(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
         ("client id", plain(&policy.client_id)),
         (
             "redirect URL",
-            format!("{}{SIGN_ON_CALLBACK}", plain(&policy.public_url)),
+            format!("{}{SSO_CALLBACK_PATH}", plain(&policy.public_url)),
         ),
         (
             "scopes",

@@ -1,8 +1,8 @@
 //! The current user and their API tokens.
 
-use crate::runs::spec::mark;
+use crate::runs::spec::simulated_label;
 use cli_output::Paint;
-use cli_output::amounts::{ago, moment};
+use cli_output::amounts::{ago, utc_timestamp};
 use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::*;
 
@@ -17,7 +17,7 @@ pub fn whoami(whoami: &Whoami, url: &str) -> String {
             "platform",
             format!("{url}, version {}", plain(&whoami.server_version)),
         ),
-        ("devices", mark(whoami.simulated).to_owned()),
+        ("devices", simulated_label(whoami.simulated).to_owned()),
         ("currency", whoami.currency.clone()),
     ])
 }
@@ -41,7 +41,9 @@ pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
                 token.role.clone(),
                 state.to_owned(),
                 ago(token.created_us, now_us),
-                token.expires_us.map_or_else(|| "never".to_owned(), moment),
+                token
+                    .expires_us
+                    .map_or_else(|| "never".to_owned(), utc_timestamp),
                 plain(token.owner.as_deref().unwrap_or(&token.user)),
                 token
                     .last_used_us

@@ -6,11 +6,11 @@ use platform_proto::http::{FaultView, NodeView, PolicyView};
 use std::collections::BTreeMap;
 
 /// The faults of a node with what is done about each; nothing without any.
-pub fn of_node(node: &NodeView) -> String {
+pub fn node_faults(node: &NodeView) -> String {
     if node.faults.is_empty() {
         return String::new();
     }
-    let lines: Vec<String> = node.faults.iter().map(line).collect();
+    let lines: Vec<String> = node.faults.iter().map(fault_line).collect();
     let withheld = node.devices.iter().find(|device| device.withheld);
     let hint = withheld.map_or_else(String::new, |device| {
         format!(
@@ -22,13 +22,13 @@ pub fn of_node(node: &NodeView) -> String {
     format!("\nfaults\n{}{hint}", indented(&lines.join("\n")))
 }
 
-fn line(fault: &FaultView) -> String {
-    let what = match (fault.device_index, &fault.device) {
+fn fault_line(fault: &FaultView) -> String {
+    let prefix = match (fault.device_index, &fault.device) {
         (Some(index), _) => format!("GPU {index}: "),
         (None, Some(device)) => format!("{}, gone: ", plain(device)),
         (None, None) => String::new(),
     };
-    let done = match fault.response.as_str() {
+    let action = match fault.response.as_str() {
         "notify" => "shown only",
         "avoid" => "nothing new is placed there while it lasts",
         "quarantine" => "quarantined",
@@ -37,7 +37,7 @@ fn line(fault: &FaultView) -> String {
         other => other,
     };
     format!(
-        "{what}{} ({}; {done}, since {})",
+        "{prefix}{} ({}; {action}, since {})",
         plain(&fault.words),
         plain(&fault.name),
         utc(fault.since_us)
@@ -45,7 +45,7 @@ fn line(fault: &FaultView) -> String {
 }
 
 /// The core's own answers, which no table has.
-const WITHOUT_LINE: &str = "else        quarantine a GPU that needs a reset; avoid one that is silent, and a node whose launches fail; notify of \
+const DEFAULT_RESPONSES: &str = "else        quarantine a GPU that needs a reset; avoid one that is silent, and a node whose launches fail; notify of \
                             container-engine, driver-hangs, ecc, memory-hidden, missing-devices, reset-pending";
 
 /// What is done about which fault, each answer with its faults.
@@ -61,7 +61,7 @@ pub fn responses(policy: &PolicyView) -> String {
         format!("{:<10}  {}", plain(response), plain(&faults.join(", ")))
     });
     lines
-        .chain([WITHOUT_LINE.to_owned()])
+        .chain([DEFAULT_RESPONSES.to_owned()])
         .collect::<Vec<_>>()
         .join("\n")
 }

@@ -1,7 +1,7 @@
 //! Nodes and their devices as text.
 
 use super::faults;
-use crate::runs::spec::mark;
+use crate::runs::spec::simulated_label;
 use cli_output::Paint;
 use cli_output::amounts::{memory, milli};
 use cli_output::tables::{indented, pairs, plain, ranked_table};
@@ -74,14 +74,14 @@ pub fn nodes(list: &NodeList, paint: Paint) -> String {
 fn note(node: &NodeView) -> String {
     let withheld = node.devices.iter().filter(|device| device.withheld).count();
     let withheld = (withheld > 0).then(|| format!("GPUs withheld: {withheld}"));
-    let mark = Some(mark(node.simulated).to_owned()).filter(|mark| !mark.is_empty());
+    let mark = Some(simulated_label(node.simulated).to_owned()).filter(|mark| !mark.is_empty());
     let reason = node.reason.as_deref().map(plain);
     let parts = [mark, withheld, reason].into_iter().flatten();
     parts.collect::<Vec<_>>().join(", ")
 }
 
 /// How members of gangs reach each other from here, where they can be in containers.
-fn gangs(node: &NodeView) -> String {
+fn gang_network(node: &NodeView) -> String {
     match &node.gang_address {
         Some(address) => {
             format!(
@@ -118,7 +118,7 @@ fn devices(node: &NodeView, paint: Paint) -> String {
                 } else {
                     milli(u64::from(device.share_allocated_milli))
                 },
-                wiring(device),
+                topology(device),
                 match device.utilization_percent {
                     Some(percent) => format!("{percent:.0}%"),
                     None if device.unknown => "unknown".to_owned(),
@@ -173,7 +173,7 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
             ),
         ),
         ("runtimes", node.runtimes.join(", ")),
-        ("gangs", gangs(node)),
+        ("gangs", gang_network(node)),
         ("agent", format!("version {}", plain(&node.agent_version))),
         (
             "driver",
@@ -190,11 +190,11 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
             ),
         ),
         ("runs", node.runs.join(" ")),
-        ("devices", mark(node.simulated).to_owned()),
+        ("devices", simulated_label(node.simulated).to_owned()),
     ]);
     text.push_str(&devices(node, paint));
-    text.push_str(&ids(node));
-    text.push_str(&faults::of_node(node));
+    text.push_str(&device_uuids(node));
+    text.push_str(&faults::node_faults(node));
     if !node.off_platform.is_empty() {
         let lines: Vec<String> = node.off_platform.iter().map(|line| plain(line)).collect();
         text.push_str(&format!(
@@ -206,7 +206,7 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
 }
 
 /// The platform's numbers are not those of `nvidia-smi`, which knows GPUs by these, too. No column: they are long.
-fn ids(node: &NodeView) -> String {
+fn device_uuids(node: &NodeView) -> String {
     let real = node.devices.iter().filter(|device| !device.simulated);
     let lines: Vec<String> = real
         .map(|device| format!("{}  {}", device.index, plain(&device.id)))
@@ -218,7 +218,7 @@ fn ids(node: &NodeView) -> String {
 }
 
 /// What a device shares with others of its node: those with the same words are together.
-fn wiring(device: &DeviceView) -> String {
+fn topology(device: &DeviceView) -> String {
     [
         ("NVLink", device.nvlink_island),
         ("switch", device.pcie_switch),

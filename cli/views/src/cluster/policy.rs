@@ -9,7 +9,7 @@ use platform_spec::{Zone, duration_ms};
 use std::collections::BTreeMap;
 
 /// Lines, or that there are none.
-fn lines(lines: &[String]) -> String {
+fn lines_or_none(lines: &[String]) -> String {
     match lines.is_empty() {
         true => "none".to_owned(),
         false => lines.join("\n"),
@@ -33,20 +33,20 @@ fn required_tags(policy: &PolicyView) -> String {
             )
         })
         .collect();
-    lines(&required)
+    lines_or_none(&required)
 }
 
 fn caps(policy: &PolicyView) -> String {
-    let each = policy
+    let per_gpu = policy
         .gpu_memory_caps_mib
         .iter()
         .map(|(model, mib)| format!("{}  {} of each GPU", plain(model), memory(*mib)));
-    let in_sum = policy
+    let totals = policy
         .gpu_memory_cap_sums_mib
         .iter()
         .map(|(model, mib)| format!("{}  {} in sum", plain(model), memory(*mib)));
-    let caps: Vec<String> = each.chain(in_sum).collect();
-    lines(&caps)
+    let caps: Vec<String> = per_gpu.chain(totals).collect();
+    lines_or_none(&caps)
 }
 
 /// Prices by model, those to come behind those of now.
@@ -57,14 +57,14 @@ fn prices(policy: &PolicyView, zone: &Zone) -> String {
         .gpu_hour_price_micro
         .iter()
         .map(|(model, micro)| ((model, 0), price(model, *micro)));
-    let to_come = policy.scheduled_prices.iter().map(|later| {
+    let scheduled = policy.scheduled_prices.iter().map(|later| {
         let text = price(&later.gpu_model, later.price_micro);
         (
             (&later.gpu_model, later.from_us),
             format!("{text} from {}", zone.text(later.from_us)),
         )
     });
-    let in_order: BTreeMap<_, _> = now.chain(to_come).collect();
+    let in_order: BTreeMap<_, _> = now.chain(scheduled).collect();
     let mut prices: Vec<String> = in_order.into_values().collect();
     prices.push(format!(
         "any other  {}",
@@ -128,7 +128,7 @@ pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
         ("packages", package_indexes(policy)),
         (
             "sign-on",
-            crate::access::sso::in_policy(policy.sign_on.as_ref()),
+            crate::access::sso::policy_row(policy.sign_on.as_ref()),
         ),
         ("idle GPUs", idle_policy(policy)),
         ("deployments", serving_policy(policy)),
@@ -161,8 +161,12 @@ fn priorities(policy: &PolicyView) -> String {
                 [] => String::new(),
                 tenants => format!(", for runs of {}", plain(&tenants.join(", "))),
             };
-            let right = if class.preempts { "" } else { ", stops nobody" };
-            format!("{}  {}{role}{tenants}{right}", plain(name), class.priority)
+            let preemption = if class.preempts { "" } else { ", stops nobody" };
+            format!(
+                "{}  {}{role}{tenants}{preemption}",
+                plain(name),
+                class.priority
+            )
         })
         .collect();
     lines.join("\n")
@@ -170,9 +174,9 @@ fn priorities(policy: &PolicyView) -> String {
 
 /// `platform policy test`.
 pub fn policy_tested(tested: &PolicyTested, paint: Paint) -> String {
-    let judged = tested.judged;
+    let checked = tested.judged;
     if tested.refused.is_empty() {
-        return format!("none of {judged} runs and releases would have been refused\n");
+        return format!("none of {checked} runs and releases would have been refused\n");
     }
     let rows = tested.refused.iter().map(|one| {
         let cells = [&one.what, &one.user, &one.tenant, &one.message];
@@ -184,7 +188,7 @@ pub fn policy_tested(tested: &PolicyTested, paint: Paint) -> String {
         paint,
     );
     let count = tested.refused.len();
-    format!("{table}{count} of {judged} runs and releases would have been refused\n")
+    format!("{table}{count} of {checked} runs and releases would have been refused\n")
 }
 
 fn serving_policy(policy: &PolicyView) -> String {
@@ -250,7 +254,7 @@ fn templates(policy: &PolicyView) -> String {
     let runs = policy.runs.as_ref();
     match runs.and_then(|runs| runs.templates.as_deref()) {
         None => "those of the platform".to_owned(),
-        Some(place) => format!("those of the platform, and of {}", plain(place)),
+        Some(location) => format!("those of the platform, and of {}", plain(location)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tables of pools and quotas.
 
-use crate::runs::spec::mark;
+use crate::runs::spec::simulated_label;
 use cli_output::Paint;
 use cli_output::amounts::milli;
 use cli_output::tables::{plain, ranked_table};
@@ -33,7 +33,7 @@ pub fn pools(pools: &[PoolView], paint: Paint) -> String {
                     }
                     None => plain(&pool.order),
                 },
-                mark(pool.simulated).to_owned(),
+                simulated_label(pool.simulated).to_owned(),
                 plain(&pool.description),
             ]
         })
@@ -54,7 +54,7 @@ pub fn pools(pools: &[PoolView], paint: Paint) -> String {
     )
 }
 
-pub(crate) fn quota_figure(quota: &QuotaView) -> String {
+pub(crate) fn quota_amount(quota: &QuotaView) -> String {
     quota.gpu_milli.map_or_else(|| "none".to_owned(), milli)
 }
 
@@ -63,7 +63,7 @@ pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
     if quotas.is_empty() {
         return "no quotas: every tenant may use every GPU; set one with `platform quotas set TENANT --gpus N`\n".to_owned();
     }
-    let some = |amount: u64| {
+    let nonzero = |amount: u64| {
         if amount == 0 {
             String::new()
         } else {
@@ -79,30 +79,30 @@ pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
     let rows = quotas
         .iter()
         .map(|quota| {
-            let has_line = quota.gpu_milli.is_some();
-            let ceiling = |amount: Option<u64>, without: &str| match (has_line, amount) {
+            let has_quota = quota.gpu_milli.is_some();
+            let ceiling = |amount: Option<u64>, default: &str| match (has_quota, amount) {
                 (false, _) => String::new(),
                 (true, Some(amount)) => milli(amount),
-                (true, None) => without.to_owned(),
+                (true, None) => default.to_owned(),
             };
             let mut row = vec![plain(&quota.tenant), plain(&quota.pool)];
             row.extend(model(quota));
             row.extend([
-                quota_figure(quota),
+                quota_amount(quota),
                 ceiling(quota.limit_milli, "none"),
                 ceiling(quota.lend_milli, "all"),
                 milli(quota.used_milli),
-                some(quota.recent_milli),
-                some(quota.borrowed_milli),
-                some(quota.lent_milli),
-                some(quota.waiting_milli),
+                nonzero(quota.recent_milli),
+                nonzero(quota.borrowed_milli),
+                nonzero(quota.lent_milli),
+                nonzero(quota.waiting_milli),
             ]);
             row
         })
         .collect();
-    let mut heads = vec![("tenant", 0), ("pool", 1)];
-    heads.extend(is_by_model.then_some(("model", 1)));
-    heads.extend([
+    let mut columns = vec![("tenant", 0), ("pool", 1)];
+    columns.extend(is_by_model.then_some(("model", 1)));
+    columns.extend([
         ("quota", 2),
         ("limit", 5),
         ("lend limit", 9),
@@ -112,7 +112,7 @@ pub fn quotas(quotas: &[QuotaView], paint: Paint) -> String {
         ("lent", 8),
         ("waiting", 4),
     ]);
-    ranked_table(&heads, rows, paint)
+    ranked_table(&columns, rows, paint)
 }
 
 /// Who would be stopped, on a dry run.

@@ -1,8 +1,8 @@
 //! Tenants as text: where they stand, what their containers may do, their secrets.
 
-use super::quotas::{quota_figure, quotas};
+use super::quotas::{quota_amount, quotas};
 use cli_output::Paint;
-use cli_output::amounts::{ago, moment};
+use cli_output::amounts::{ago, utc_timestamp};
 use cli_output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::*;
 
@@ -16,12 +16,12 @@ pub fn tenants(list: &TenantList, now_us: u64, paint: Paint) -> String {
                 .quotas
                 .iter()
                 .map(|quota| match &quota.model {
-                    None => format!("{}={}", plain(&quota.pool), quota_figure(quota)),
+                    None => format!("{}={}", plain(&quota.pool), quota_amount(quota)),
                     Some(model) => format!(
                         "{}/{}={}",
                         plain(&quota.pool),
                         plain(model),
-                        quota_figure(quota)
+                        quota_amount(quota)
                     ),
                 })
                 .collect();
@@ -53,7 +53,7 @@ pub fn tenants(list: &TenantList, now_us: u64, paint: Paint) -> String {
 pub fn tenant(tenant: &TenantView, paint: Paint) -> String {
     let head = pairs(&[
         ("tenant", plain(&tenant.name)),
-        ("created", moment(tenant.created_us)),
+        ("created", utc_timestamp(tenant.created_us)),
         ("live runs", tenant.live_runs.to_string()),
         (
             "under",
@@ -77,7 +77,7 @@ fn exceptions(exceptions: &[ExceptionView], paint: Paint) -> String {
             one.exception.clone(),
             plain(&one.reason),
             plain(&one.by),
-            moment(one.since_us),
+            utc_timestamp(one.since_us),
         ]
     });
     let head = ["exception", "reason", "by", "since"];

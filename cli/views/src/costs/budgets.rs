@@ -76,7 +76,7 @@ pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
 /// `platform budgets show`.
 pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
     let figure = |micro| money(micro, &budget.currency);
-    let held_back = budget.holds_back.len();
+    let blocked = budget.holds_back.len();
     pairs(&[
         ("budget", plain(&budget.name)),
         (
@@ -124,19 +124,19 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
         ("state", plain(&budget.state)),
         (
             "holds back",
-            if held_back == 0 {
+            if blocked == 0 {
                 String::new()
             } else {
-                const MOST_NAMED: usize = 10;
-                let named: Vec<String> = budget
+                const MAX_NAMES: usize = 10;
+                let names: Vec<String> = budget
                     .holds_back
                     .iter()
-                    .take(MOST_NAMED)
+                    .take(MAX_NAMES)
                     .map(|run| plain(run))
                     .collect();
-                match held_back.saturating_sub(MOST_NAMED) {
-                    0 => named.join(", "),
-                    more => format!("{} and {more} more", named.join(", ")),
+                match blocked.saturating_sub(MAX_NAMES) {
+                    0 => names.join(", "),
+                    more => format!("{} and {more} more", names.join(", ")),
                 }
             },
         ),
@@ -144,7 +144,7 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
 }
 
 /// Which budgets a run draws on, in its plan.
-pub fn budgets_drawn_on(budgets: &[BudgetView]) -> String {
+pub fn applicable_budgets(budgets: &[BudgetView]) -> String {
     let lines: Vec<String> = budgets
         .iter()
         .map(|budget| {

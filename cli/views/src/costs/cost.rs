@@ -1,7 +1,7 @@
 //! The cost report, as a table and as CSV.
 
 use cli_output::Paint;
-use cli_output::amounts::{gpu_hours, moment, money_figure};
+use cli_output::amounts::{gpu_hours, money_figure, utc_timestamp};
 use cli_output::tables::{csv_cell, plain, ranked_table};
 use platform_proto::http::*;
 use platform_spec::Zone;
@@ -77,7 +77,7 @@ pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
         text.push('\n');
     }
     let [since, until] = [report.since_us, report.until_us].map(|at_us| match zone.is_utc() {
-        true => moment(at_us),
+        true => utc_timestamp(at_us),
         false => zone.text(at_us),
     });
     text.push_str(&format!("from {since} to {until}\n"));

@@ -13,7 +13,7 @@ use platform_spec::Zone;
 /// GPU-microseconds in a millionth of a GPU-hour.
 pub(crate) const US_PER_MICRO_HOUR: u64 = 3_600;
 
-fn rule_words(rule: SharedCost) -> &'static str {
+fn describe_rule(rule: SharedCost) -> &'static str {
     match rule {
         SharedCost::Keep => "stay with the platform",
         SharedCost::Usage => "are spread in proportion to usage",
@@ -25,14 +25,16 @@ fn rule_words(rule: SharedCost) -> &'static str {
 pub(crate) fn finance_policy(policy: &PolicyView) -> [(&'static str, String); 3] {
     let finance = policy.finance.clone().unwrap_or_default();
     let discounts = finance.discounts.iter();
-    let discounts = discounts.map(|(of, percent)| format!("{}  {percent} %\n", plain(of)));
+    let discounts =
+        discounts.map(|(selector, percent)| format!("{}  {percent} %\n", plain(selector)));
     let centres = finance.cost_centres.iter();
-    let centres = centres.map(|(of, centre)| format!("{}  {}\n", plain(of), plain(centre)));
+    let centres =
+        centres.map(|(selector, centre)| format!("{}  {}\n", plain(selector), plain(centre)));
     let shared = policy.finance.as_ref().map(|finance| {
-        let own = money(finance.platform_cost_micro, &policy.currency);
+        let overhead = money(finance.platform_cost_micro, &policy.currency);
         format!(
-            "idle GPUs and {own} a month {}",
-            rule_words(finance.shared_cost)
+            "idle GPUs and {overhead} a month {}",
+            describe_rule(finance.shared_cost)
         )
     });
     [
@@ -56,12 +58,12 @@ pub fn cost_sheet(report: &CostReport) -> Sheet {
     let row = |row: &CostRow| {
         vec![
             Cell::Text(row.key.clone()),
-            Cell::Whole(row.runs),
+            Cell::Integer(row.runs),
             Cell::Micro(row.gpu_us / US_PER_MICRO_HOUR),
             Cell::Micro(row.cost_micro),
             Cell::Text(report.currency.clone()),
-            Cell::Whole(row.gpu_us),
-            Cell::Whole(row.cost_micro),
+            Cell::Integer(row.gpu_us),
+            Cell::Integer(row.cost_micro),
         ]
     };
     Sheet {
@@ -72,7 +74,8 @@ pub fn cost_sheet(report: &CostReport) -> Sheet {
 
 /// The rows with their names, and the shared cost that is kept if there is any. No cost centre begins with a bracket.
 fn centres(report: &ChargebackReport) -> impl Iterator<Item = (&str, &ChargebackRow)> {
-    let kept = Some(("(platform)", &report.kept)).filter(|(_, kept)| kept.total_micro > 0);
+    let unallocated =
+        Some(("(platform)", &report.kept)).filter(|(_, unallocated)| unallocated.total_micro > 0);
     let rows = report
         .rows
         .iter()
@@ -80,7 +83,7 @@ fn centres(report: &ChargebackReport) -> impl Iterator<Item = (&str, &Chargeback
             "" => ("(none)", row),
             name => (name, row),
         });
-    rows.chain(kept)
+    rows.chain(unallocated)
 }
 
 fn amounts(row: &ChargebackRow) -> [u64; 5] {
@@ -104,7 +107,7 @@ pub fn chargeback(report: &ChargebackReport, zone: &Zone, paint: Paint) -> Strin
         ("platform", 5),
         ("total", 1),
     ];
-    let shown = if report.shared_cost.is_some() {
+    let column_count = if report.shared_cost.is_some() {
         heading.len()
     } else {
         4
@@ -115,16 +118,19 @@ pub fn chargeback(report: &ChargebackReport, zone: &Zone, paint: Paint) -> Strin
             let cells = [plain(name), gpu_hours(row.gpu_us)].into_iter();
             cells
                 .chain(amounts(row).map(money_figure))
-                .take(shown)
+                .take(column_count)
                 .collect()
         });
     let shared = match report.shared_cost {
-        Some(rule) => format!("idle GPUs and the platform's own cost {}", rule_words(rule)),
+        Some(rule) => format!(
+            "idle GPUs and the platform's own cost {}",
+            describe_rule(rule)
+        ),
         None => "without shared cost, which only platform administrators see".to_owned(),
     };
     format!(
         "{}in {}, from {} to {}{}\n{shared}\n",
-        ranked_table(&heading[..shown], rows.collect(), paint),
+        ranked_table(&heading[..column_count], rows.collect(), paint),
         plain(&report.currency),
         zone.text(report.since_us),
         zone.text(report.until_us),
@@ -149,7 +155,7 @@ pub fn chargeback_sheet(report: &ChargebackReport) -> Sheet {
         cells.extend(amounts(row).map(Cell::Micro));
         cells.extend([
             Cell::Text(report.currency.clone()),
-            Cell::Whole(row.total_micro),
+            Cell::Integer(row.total_micro),
         ]);
         cells
     });

@@ -2,14 +2,14 @@
 
 use super::finance::US_PER_MICRO_HOUR;
 use cli_output::Paint;
-use cli_output::amounts::{gpu_hours, moment, money_figure};
+use cli_output::amounts::{gpu_hours, money_figure, utc_timestamp};
 use cli_output::sheet::{Cell, Sheet};
 use cli_output::tables::{plain, table};
 use platform_proto::http::{GpuCost, WasteReport, WasteRow};
 
-const PARTS: [&str; 6] = ["billed", "useful", "starting", "idle", "stalled", "lost"];
+const CATEGORIES: [&str; 6] = ["billed", "useful", "starting", "idle", "stalled", "lost"];
 
-fn parts(row: &WasteRow) -> [GpuCost; 6] {
+fn categories(row: &WasteRow) -> [GpuCost; 6] {
     [
         row.billed,
         row.useful,
@@ -22,7 +22,7 @@ fn parts(row: &WasteRow) -> [GpuCost; 6] {
 
 /// One table of GPU hours and one of money.
 pub fn waste(report: &WasteReport, paint: Paint) -> String {
-    let heading = [&[report.by.as_str()][..], &PARTS].concat();
+    let heading = [&[report.by.as_str()][..], &CATEGORIES].concat();
     let section = |title: &str, figure: fn(GpuCost) -> String| {
         let groups = report.rows.iter().map(|row| {
             (
@@ -37,7 +37,7 @@ pub fn waste(report: &WasteReport, paint: Paint) -> String {
         let rows = groups.chain([("total", &report.total)]).map(|(key, row)| {
             [plain(key)]
                 .into_iter()
-                .chain(parts(row).map(figure))
+                .chain(categories(row).map(figure))
                 .collect()
         });
         format!(
@@ -52,8 +52,8 @@ pub fn waste(report: &WasteReport, paint: Paint) -> String {
         section(&format!("cost ({})", report.currency), |part| money_figure(
             part.cost_micro
         )),
-        moment(report.since_us),
-        moment(report.until_us),
+        utc_timestamp(report.since_us),
+        utc_timestamp(report.until_us),
         if report.simulated {
             ", with simulated GPUs"
         } else {
@@ -65,9 +65,9 @@ pub fn waste(report: &WasteReport, paint: Paint) -> String {
 /// One row for each group and part, so that a column's sum is the bill.
 pub fn waste_sheet(report: &WasteReport) -> Sheet {
     let rows = report.rows.iter().flat_map(|row| {
-        PARTS
+        CATEGORIES
             .into_iter()
-            .zip(parts(row))
+            .zip(categories(row))
             .skip(1)
             .map(|(name, part)| {
                 vec![
@@ -76,8 +76,8 @@ pub fn waste_sheet(report: &WasteReport) -> Sheet {
                     Cell::Micro(part.gpu_us / US_PER_MICRO_HOUR),
                     Cell::Micro(part.cost_micro),
                     Cell::Text(report.currency.clone()),
-                    Cell::Whole(part.gpu_us),
-                    Cell::Whole(part.cost_micro),
+                    Cell::Integer(part.gpu_us),
+                    Cell::Integer(part.cost_micro),
                 ]
             })
     });

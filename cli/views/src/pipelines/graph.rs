@@ -1,7 +1,7 @@
 //! A pipeline as a picture: a box for each step or `map`, left of the steps that take its results.
 
 use crate::{group_state, group_time, step_groups};
-use cli_output::tables::markup;
+use cli_output::tables::escape_markup;
 use platform_proto::http::{PipelineView, StepView};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -9,12 +9,12 @@ use std::fmt::Write as _;
 /// Sizes, in pixels.
 const WIDTH: usize = 250;
 const HEIGHT: usize = 56;
-const GAP_ACROSS: usize = 56;
-const GAP_DOWN: usize = 20;
+const COLUMN_GAP: usize = 56;
+const ROW_GAP: usize = 20;
 const MARGIN: usize = 20;
 const TITLE: usize = 36;
 /// Characters that fit into a line of a box.
-const LINE: usize = 26;
+const MAX_LABEL_CHARS: usize = 26;
 
 const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#1f2328}.name{font-weight:600}.title{font-size:16px}\
 .box{fill:#fff;stroke:#9a6700;stroke-width:1.5}.succeeded{stroke:#1a7f37}.failed{stroke:#cf222e;fill:#ffebe9}\
@@ -25,14 +25,14 @@ struct Node<'a> {
     steps: &'a [StepView],
     column: usize,
     row: usize,
-    takes: BTreeSet<usize>,
+    inputs: BTreeSet<usize>,
 }
 
 impl Node<'_> {
     fn corner(&self) -> (usize, usize) {
         (
-            MARGIN + self.column * (WIDTH + GAP_ACROSS),
-            MARGIN + TITLE + self.row * (HEIGHT + GAP_DOWN),
+            MARGIN + self.column * (WIDTH + COLUMN_GAP),
+            MARGIN + TITLE + self.row * (HEIGHT + ROW_GAP),
         )
     }
 }
@@ -44,10 +44,10 @@ fn lay_out(steps: &[StepView]) -> Vec<Node<'_>> {
     let mut rows: BTreeMap<usize, usize> = BTreeMap::new();
     for steps in step_groups(steps) {
         let needs = steps.iter().flat_map(|step| &step.needs);
-        let takes: BTreeSet<usize> = needs
+        let inputs: BTreeSet<usize> = needs
             .filter_map(|run| node_of.get(run.as_str()).copied())
             .collect();
-        let column = takes
+        let column = inputs
             .iter()
             .map(|at| nodes[*at].column + 1)
             .max()
@@ -58,17 +58,23 @@ fn lay_out(steps: &[StepView]) -> Vec<Node<'_>> {
             steps,
             column,
             row: *row,
-            takes,
+            inputs,
         });
         *row += 1;
     }
     nodes
 }
 
-fn fitted(text: &str) -> String {
-    match text.chars().count() > LINE {
-        true => markup(&text.chars().take(LINE - 1).chain(['…']).collect::<String>()),
-        false => markup(text),
+fn truncate_label(text: &str) -> String {
+    match text.chars().count() > MAX_LABEL_CHARS {
+        true => escape_markup(
+            &text
+                .chars()
+                .take(MAX_LABEL_CHARS - 1)
+                .chain(['…'])
+                .collect::<String>(),
+        ),
+        false => escape_markup(text),
     }
 }
 
@@ -78,13 +84,13 @@ pub fn svg(pipeline: &PipelineView, now_us: u64) -> String {
     let mut drawn = String::new();
     for (node, from) in nodes
         .iter()
-        .flat_map(|node| node.takes.iter().map(move |at| (node, *at)))
+        .flat_map(|node| node.inputs.iter().map(move |at| (node, *at)))
     {
         let ((left, top), (right, end)) = (nodes[from].corner(), node.corner());
         let (left, start, end) = (left + WIDTH, top + HEIGHT / 2, end + HEIGHT / 2);
-        let (out, into) = (left + GAP_ACROSS / 2, right - GAP_ACROSS / 2);
+        let (out, into) = (left + COLUMN_GAP / 2, right - COLUMN_GAP / 2);
         // An edge that passes other columns runs in the gap below its row, and not behind their boxes.
-        let lane = top + HEIGHT + GAP_DOWN / 2;
+        let lane = top + HEIGHT + ROW_GAP / 2;
         let way = match into > out {
             true => format!("Q{out} {start} {out} {lane}H{into}Q{into} {end} {right} {end}"),
             false => format!("C{out} {start} {into} {end} {right} {end}"),
@@ -104,7 +110,7 @@ pub fn svg(pipeline: &PipelineView, now_us: u64) -> String {
         let class = ["failed", "running", "succeeded", "cached"]
             .into_iter()
             .find(|one| state.contains(one));
-        let below = if time.is_empty() {
+        let subtitle = if time.is_empty() {
             state
         } else {
             format!("{state} · {time}")
@@ -112,10 +118,10 @@ pub fn svg(pipeline: &PipelineView, now_us: u64) -> String {
         let _ = writeln!(
             drawn,
             r#"<g transform="translate({x} {y})"><title>{}</title><rect class="box {}" width="{WIDTH}" height="{HEIGHT}" rx="8"/><text class="name" x="12" y="23">{}</text><text x="12" y="43">{}</text></g>"#,
-            markup(&format!("{name}: {below}")),
+            escape_markup(&format!("{name}: {subtitle}")),
             class.unwrap_or_default(),
-            fitted(&name),
-            fitted(&below),
+            truncate_label(&name),
+            truncate_label(&subtitle),
         );
     }
     let corners = nodes.iter().map(Node::corner);
@@ -128,7 +134,7 @@ pub fn svg(pipeline: &PipelineView, now_us: u64) -> String {
         + WIDTH
         + MARGIN;
     let height = corners.map(|(_, y)| y).max().unwrap_or(0) + HEIGHT + MARGIN;
-    let title = markup(&format!(
+    let title = escape_markup(&format!(
         "{} · {} · {}",
         pipeline.name, pipeline.run.id, pipeline.run.state
     ));

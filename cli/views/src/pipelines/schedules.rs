@@ -7,7 +7,7 @@ use platform_proto::http::{AlertView, Missed, Overlap, ScheduleView, Triggers};
 use platform_spec::duration_ms;
 
 /// `2026-11-01 02:30 +01:00`, with seconds only where there are any.
-fn local(time: &str) -> String {
+fn local_time(time: &str) -> String {
     match (time.get(..10), time.get(11..19), time.get(19..)) {
         (Some(date), Some(clock), Some(offset)) => {
             format!(
@@ -70,7 +70,7 @@ pub fn schedules(list: &[ScheduleView], paint: Paint) -> String {
             schedule
                 .next_times
                 .first()
-                .map(|time| local(time))
+                .map(|time| local_time(time))
                 .unwrap_or_default(),
             last.unwrap_or_default(),
         ]
@@ -93,7 +93,7 @@ pub fn schedules(list: &[ScheduleView], paint: Paint) -> String {
 pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
     let when = &schedule.triggers;
     let state = match &schedule.paused {
-        Some(why) => format!("{} {}", paint.yellow("paused"), plain(why)),
+        Some(reason) => format!("{} {}", paint.yellow("paused"), plain(reason)),
         None => "active".to_owned(),
     };
     let missed = when.cron.as_ref().map_or("", |cron| match cron.missed {
@@ -110,7 +110,11 @@ pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
         Some(name) => format!("pipeline {name}"),
         None => plain(&command_line(&schedule.spec.command)),
     };
-    let next: Vec<String> = schedule.next_times.iter().map(|time| local(time)).collect();
+    let next: Vec<String> = schedule
+        .next_times
+        .iter()
+        .map(|time| local_time(time))
+        .collect();
     let mut text = pairs(&[
         ("schedule", paint.bold(&schedule.name)),
         ("state", state),
@@ -145,7 +149,7 @@ pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
     if !schedule.history.is_empty() {
         let rows = schedule.history.iter().map(|entry| {
             vec![
-                local(&entry.due),
+                local_time(&entry.due),
                 plain(&entry.cause),
                 entry.run.clone().unwrap_or_default(),
                 plain(&entry.outcome),

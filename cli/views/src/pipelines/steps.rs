@@ -8,9 +8,9 @@ use platform_spec::duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Of a larger `map` only the steps are listed that have failed, and no more than these.
-const MOST_LISTED: usize = 10;
+const MAX_LISTED_STEPS: usize = 10;
 /// Characters of a hash that tell it from others.
-const SHORT_HASH: usize = 12;
+const SHORT_HASH_CHARS: usize = 12;
 
 /// Steps of one function that follow each other: usually one `map`.
 pub fn step_groups(steps: &[StepView]) -> impl Iterator<Item = &[StepView]> {
@@ -30,21 +30,21 @@ pub fn group_state(steps: &[StepView]) -> String {
     for step in steps {
         *counts.entry(step_state(step)).or_default() += 1;
     }
-    let is_one = counts.len() == 1;
-    let words = counts.into_iter().map(|(state, count)| match is_one {
+    let is_uniform = counts.len() == 1;
+    let labels = counts.into_iter().map(|(state, count)| match is_uniform {
         true => state.to_owned(),
         false => format!("{count} {state}"),
     });
-    words.collect::<Vec<_>>().join(", ")
+    labels.collect::<Vec<_>>().join(", ")
 }
 
 /// The time from the first start to the last end of the steps that did not come from the cache.
 pub fn group_time(steps: &[StepView], now_us: u64) -> String {
-    let own = steps.iter().filter(|step| !step.cached);
-    let began_us = own.clone().filter_map(|step| step.started_us).min();
-    let ended_us = own.map(|step| step.ended_us.unwrap_or(now_us)).max();
-    let took = |(began_us, ended_us): (u64, u64)| duration(ended_us.saturating_sub(began_us));
-    began_us.zip(ended_us).map(took).unwrap_or_default()
+    let executed = steps.iter().filter(|step| !step.cached);
+    let began_us = executed.clone().filter_map(|step| step.started_us).min();
+    let ended_us = executed.map(|step| step.ended_us.unwrap_or(now_us)).max();
+    let elapsed = |(began_us, ended_us): (u64, u64)| duration(ended_us.saturating_sub(began_us));
+    began_us.zip(ended_us).map(elapsed).unwrap_or_default()
 }
 
 /// Why steps were cached or run. Of several reasons, that of the first step that ran is shown.
@@ -62,7 +62,7 @@ fn cache_reason(steps: &[StepView]) -> String {
     }
 }
 
-fn took(run: &RunView, now_us: u64) -> String {
+fn elapsed(run: &RunView, now_us: u64) -> String {
     duration(
         run.ended_us
             .unwrap_or(now_us)
@@ -74,7 +74,7 @@ fn decision(decision: &ModelDecisionView) -> String {
     let outcome = match decision.outcome.as_str() {
         "kept" => "kept out of service".to_owned(),
         "awaiting-approval" => "awaits approval".to_owned(),
-        place => format!("went into {place}"),
+        stage => format!("went into {stage}"),
     };
     format!("{} v{} {outcome}", decision.model, decision.version)
 }
@@ -99,7 +99,7 @@ pub fn pipelines(list: &[PipelineView], now_us: u64, paint: Paint) -> String {
             run.state.clone(),
             format!("{} ({} cached)", pipeline.step_count, pipeline.cached_count),
             amounts::ago(run.submitted_us, now_us),
-            took(run, now_us),
+            elapsed(run, now_us),
             amounts::money(pipeline.cost_micro, &run.currency),
             pipeline
                 .schedule
@@ -150,7 +150,7 @@ pub fn pipeline(pipeline: &PipelineView, lists_all: bool, now_us: u64, paint: Pa
                 started_by(pipeline)
             ),
         ),
-        ("time", took(run, now_us)),
+        ("time", elapsed(run, now_us)),
         ("cost", amounts::money(pipeline.cost_micro, &run.currency)),
         ("decision", decisions.collect::<Vec<_>>().join("\n")),
     ]);
@@ -190,14 +190,14 @@ fn tree(pipeline: &PipelineView, lists_all: bool, now_us: u64) -> Vec<Vec<String
             .iter()
             .flat_map(|step| &step.needs)
             .filter(|_| !is_listed);
-        let takes: BTreeSet<&str> = needs
+        let inputs: BTreeSet<&str> = needs
             .filter_map(|run| functions.get(run.as_str()).copied())
             .collect();
-        let own = steps
+        let executed = steps
             .iter()
             .filter(|step| !step.cached)
             .map(|step| step.cost_micro);
-        let cost = own
+        let cost = executed
             .reduce(|sum, one| sum + one)
             .map(|micro| amounts::money(micro, &pipeline.run.currency));
         let (state, time) = (group_state(steps), group_time(steps, now_us));
@@ -207,14 +207,14 @@ fn tree(pipeline: &PipelineView, lists_all: bool, now_us: u64) -> Vec<Vec<String
             state,
             time,
             cost.unwrap_or_default(),
-            Vec::from_iter(takes).join(", "),
+            Vec::from_iter(inputs).join(", "),
             cache_reason(steps),
         ]
     };
     let groups: Vec<&[StepView]> = step_groups(&pipeline.steps).collect();
     let mut rows = Vec::new();
-    for (place, steps) in groups.iter().enumerate() {
-        let (branch, below) = if place + 1 == groups.len() {
+    for (index, steps) in groups.iter().enumerate() {
+        let (branch, indent) = if index + 1 == groups.len() {
             ("└─", "  ")
         } else {
             ("├─", "│ ")
@@ -234,22 +234,22 @@ fn tree(pipeline: &PipelineView, lists_all: bool, now_us: u64) -> Vec<Vec<String
             steps,
             false,
         ));
-        let listed: Vec<&StepView> = match lists_all || steps.len() <= MOST_LISTED {
+        let listed: Vec<&StepView> = match lists_all || steps.len() <= MAX_LISTED_STEPS {
             true => steps.iter().collect(),
             false => steps
                 .iter()
                 .filter(|step| step.state == "failed")
-                .take(MOST_LISTED)
+                .take(MAX_LISTED_STEPS)
                 .collect(),
         };
-        for (place, step) in listed.iter().enumerate() {
-            let branch = if place + 1 == listed.len() {
+        for (index, step) in listed.iter().enumerate() {
+            let branch = if index + 1 == listed.len() {
                 "└─"
             } else {
                 "├─"
             };
             rows.push(row(
-                format!("{below} {branch} {}", step.name),
+                format!("{indent} {branch} {}", step.name),
                 &step.run,
                 std::slice::from_ref(step),
                 true,
@@ -259,13 +259,13 @@ fn tree(pipeline: &PipelineView, lists_all: bool, now_us: u64) -> Vec<Vec<String
     rows
 }
 
-fn short(hash: &str) -> String {
-    hash.chars().take(SHORT_HASH).collect()
+fn short_hash(hash: &str) -> String {
+    hash.chars().take(SHORT_HASH_CHARS).collect()
 }
 
 /// `platform models lineage`.
 pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
-    let place = if lineage.in_production {
+    let stage = if lineage.in_production {
         ", in production"
     } else {
         ""
@@ -287,7 +287,7 @@ pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
     let mut text = pairs(&[
         (
             "model",
-            format!("{} v{}{place}", paint.bold(&lineage.model), lineage.version),
+            format!("{} v{}{stage}", paint.bold(&lineage.model), lineage.version),
         ),
         ("registered by", registered),
         (
@@ -313,11 +313,11 @@ pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
         return text + "\nno pipeline has made it, so the platform does not know its data\n";
     }
     let row = |step: &StepView| {
-        let folder = short(step.source_sha256.as_deref().unwrap_or_default());
+        let folder = short_hash(step.source_sha256.as_deref().unwrap_or_default());
         vec![
             step.name.clone(),
             step.run.clone(),
-            short(&step.code),
+            short_hash(&step.code),
             folder,
             step.needs.join(", "),
         ]
@@ -332,7 +332,7 @@ pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
             let fingerprint = source
                 .fingerprint
                 .as_deref()
-                .map_or("not read".to_owned(), short);
+                .map_or("not read".to_owned(), short_hash);
             vec![plain(&source.address), fingerprint, step.run.clone()]
         })
     });

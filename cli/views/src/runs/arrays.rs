@@ -1,9 +1,9 @@
 //! Arrays as text.
 
 use super::pool;
-use super::spec::{devices_asked, shown, tags};
+use super::spec::{format_priority, requested_devices, tags};
 use cli_output::Paint;
-use cli_output::amounts::{ago, gpu_hours, moment, money};
+use cli_output::amounts::{ago, gpu_hours, money, utc_timestamp};
 use cli_output::tables::{pairs, plain};
 use platform_proto::http::{ArrayView, ElementView};
 use platform_spec::duration;
@@ -11,13 +11,13 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Sets of parameters that a plan shows.
-const MOST_SETS: usize = 3;
+const MAX_PARAMETER_SETS: usize = 3;
 
 /// `3 of 10 ended, 1 of them failed; 2 run, 1 queued, 4 held`.
 pub fn array_progress(array: &ArrayView) -> String {
     let part = |count: u32, word: &str| (count > 0).then(|| format!("{count} {word}"));
     let list = |parts: [Option<String>; 3]| parts.into_iter().flatten().collect::<Vec<_>>();
-    let badly = list([
+    let unsuccessful = list([
         part(array.failed, "failed"),
         part(array.cancelled, "cancelled"),
         None,
@@ -28,8 +28,8 @@ pub fn array_progress(array: &ArrayView) -> String {
         part(array.held, "held"),
     ]);
     let mut text = format!("{} of {} ended", array.ended(), array.size);
-    if !badly.is_empty() {
-        text.push_str(&format!(", {}", badly.join(", ")));
+    if !unsuccessful.is_empty() {
+        text.push_str(&format!(", {}", unsuccessful.join(", ")));
     }
     if !waiting.is_empty() {
         text.push_str(&format!("; {}", waiting.join(", ")));
@@ -38,10 +38,10 @@ pub fn array_progress(array: &ArrayView) -> String {
 }
 
 /// `100 runs, 8 at once`.
-pub fn elements(size: u32, most_alive: Option<u32>) -> String {
+pub fn elements(size: u32, max_concurrent: Option<u32>) -> String {
     let runs = if size == 1 { "run" } else { "runs" };
-    let at_once = most_alive.map_or_else(String::new, |most| format!(", {most} at once"));
-    format!("{size} {runs}{at_once}")
+    let concurrency = max_concurrent.map_or_else(String::new, |max| format!(", {max} at once"));
+    format!("{size} {runs}{concurrency}")
 }
 
 /// `lr=0.1 depth=2`.
@@ -61,7 +61,11 @@ pub fn parameters(parameters: &BTreeMap<String, Value>) -> String {
 
 /// The first sets of a sweep, one to a line.
 pub fn first_sets(sets: &[BTreeMap<String, Value>], size: u32) -> String {
-    let mut lines: Vec<String> = sets.iter().take(MOST_SETS).map(parameters).collect();
+    let mut lines: Vec<String> = sets
+        .iter()
+        .take(MAX_PARAMETER_SETS)
+        .map(parameters)
+        .collect();
     let more = (size as usize).saturating_sub(lines.len());
     if !lines.is_empty() && more > 0 {
         lines.push(format!("and {more} more"));
@@ -79,7 +83,7 @@ pub fn element(element: &ElementView) -> String {
 
 /// `platform runs show ARRAY`, and the last words of an attached `platform run`.
 pub fn array(array: &ArrayView, paint: Paint) -> String {
-    let took = array
+    let elapsed = array
         .ended_us
         .map(|end| duration(end.saturating_sub(array.submitted_us)))
         .unwrap_or_default();
@@ -93,9 +97,12 @@ pub fn array(array: &ArrayView, paint: Paint) -> String {
         ("tenant", plain(&array.tenant)),
         ("tags", tags(&array.spec.tags)),
         ("follows", plain(&array.spec.after.join(", "))),
-        ("devices", format!("{} each", devices_asked(&array.spec))),
-        ("submitted", moment(array.submitted_us)),
-        ("took", took),
+        (
+            "devices",
+            format!("{} each", requested_devices(&array.spec)),
+        ),
+        ("submitted", utc_timestamp(array.submitted_us)),
+        ("took", elapsed),
         ("GPU hours", gpu_hours(array.gpu_us)),
         ("cost", money(array.cost_micro, &array.currency)),
     ])
@@ -107,14 +114,14 @@ pub fn array_row(array: &ArrayView, now_us: u64) -> Vec<String> {
         array.id.clone(),
         format!("{} ({})", plain(&array.spec.name), array_progress(array)),
         array.state.clone(),
-        pool::named(&array.spec),
-        plain(&shown(
+        pool::names(&array.spec),
+        plain(&format_priority(
             array.spec.priority,
             array.spec.priority_class.as_deref(),
         )),
         plain(&array.user),
         tags(&array.spec.tags),
-        format!("{} each", devices_asked(&array.spec)),
+        format!("{} each", requested_devices(&array.spec)),
         array
             .ended_us
             .map(|end| duration(end.saturating_sub(array.submitted_us)))

@@ -14,11 +14,11 @@ pub fn decisions(list: &DecisionList, run: Option<&str>, paint: Paint) -> String
         .map(|decision| {
             vec![
                 decision.id.to_string(),
-                amounts::moment(decision.decided_us),
+                amounts::utc_timestamp(decision.decided_us),
                 decision.run.clone().unwrap_or_default(),
                 decision.tenant.clone(),
                 decision.verdict.clone(),
-                why(decision, run),
+                reason(decision, run),
             ]
         })
         .collect();
@@ -36,34 +36,34 @@ pub fn decisions(list: &DecisionList, run: Option<&str>, paint: Paint) -> String
     )
 }
 
-fn why(decision: &DecisionView, of: Option<&str>) -> String {
-    let placed = decision.members.iter().map(|member| {
-        if member.devices.is_empty() {
-            return member.node.clone();
+fn reason(decision: &DecisionView, run: Option<&str>) -> String {
+    let placed = decision.members.iter().map(|rank| {
+        if rank.devices.is_empty() {
+            return rank.node.clone();
         }
-        format!("{}: {}", member.node, member.devices.join(", "))
+        format!("{}: {}", rank.node, rank.devices.join(", "))
     });
-    let mut words: Vec<String> = placed.collect();
+    let mut parts: Vec<String> = placed.collect();
     if let Some(claimant) = &decision.claimant {
         let lost = amounts::gpu_hours(decision.lost_gpu_us.unwrap_or(0));
-        let whom = if of == Some(claimant) {
+        let prefix = if run == Some(claimant) {
             "for this run"
         } else {
             "for"
         };
-        let name = if of == Some(claimant) { "" } else { claimant };
-        words.push(format!("{whom} {name}").trim_end().to_owned());
-        words.push(format!("{lost} GPU hours not saved"));
+        let name = if run == Some(claimant) { "" } else { claimant };
+        parts.push(format!("{prefix} {name}").trim_end().to_owned());
+        parts.push(format!("{lost} GPU hours not saved"));
     }
     if let Some(tier) = &decision.tier {
-        words.push(tier.clone());
+        parts.push(tier.clone());
     }
-    words.extend(decision.summary.iter().map(|text| tables::plain(text)));
-    words.extend(decision.reasons.iter().map(|text| tables::plain(text)));
+    parts.extend(decision.summary.iter().map(|text| tables::plain(text)));
+    parts.extend(decision.reasons.iter().map(|text| tables::plain(text)));
     if let Some(actor) = &decision.actor {
-        words.push(tables::plain(actor));
+        parts.push(tables::plain(actor));
     }
-    words.join("; ")
+    parts.join("; ")
 }
 
 /// Whether a decision came out alike.
@@ -77,7 +77,7 @@ pub fn replay(replay: &DecisionReplay) -> String {
             decision.version, replay.version
         )
     };
-    let again = match &replay.instead {
+    let result = match &replay.instead {
         None => "the same".to_owned(),
         Some(instead) => format!("something else: {}", tables::plain(instead)),
     };
@@ -89,17 +89,17 @@ pub fn replay(replay: &DecisionReplay) -> String {
         ),
         (
             "decided",
-            format!("{}: {}", decision.verdict, why(decision, None)),
+            format!("{}: {}", decision.verdict, reason(decision, None)),
         ),
         (
             "on",
             format!(
                 "log index {}, at {}",
                 decision.index,
-                amounts::moment(decision.decided_us)
+                amounts::utc_timestamp(decision.decided_us)
             ),
         ),
-        ("again", again),
+        ("again", result),
         ("by", versions),
     ])
 }

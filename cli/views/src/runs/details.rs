@@ -1,11 +1,12 @@
 //! Lists, details and comparisons of runs.
 
-use super::spec::{command_line, devices_asked, on_disconnect, shown, tags};
+use super::spec::{command_line, format_priority, on_disconnect, requested_devices, tags};
 use super::{
-    array_row, element, first_failure, idle, outlook, parameters, pool, resumed, training, unsent,
+    array_row, element, first_failure, idle, parameters, pool, resumed, start_estimate, training,
+    unsent,
 };
 use cli_output::Paint;
-use cli_output::amounts::{ago, bytes, gpu_hours, memory, metric, milli, moment, money};
+use cli_output::amounts::{ago, bytes, gpu_hours, memory, metric, milli, money, utc_timestamp};
 use cli_output::tables::{indented, pairs, plain, ranked_table, short_name, side_by_side, table};
 use platform_proto::http::*;
 use platform_spec::{duration, duration_ms};
@@ -40,15 +41,15 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
                 run_name(run),
                 run.state.clone(),
                 pool::short(run),
-                plain(&shown(
+                plain(&format_priority(
                     run.spec.priority,
                     run.spec.priority_class.as_deref(),
                 )),
                 plain(&run.user),
                 tags(&run.spec.tags),
-                devices_asked(&run.spec)
+                requested_devices(&run.spec)
                     + if run.simulated { " (simulated)" } else { "" }
-                    + &idle::mark(run),
+                    + &idle::cost_suffix(run),
                 run_duration(run, now_us),
                 money(run.cost_micro, &run.currency),
                 ago(run.submitted_us, now_us),
@@ -74,16 +75,16 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
         ("submitted", 5),
     ];
     // Where every run has the usual priority, or all are in one pool, there is nothing to tell.
-    let all_are = |place: usize, usual: &str| rows.iter().all(|row| row[place] == usual);
-    let left_out = [
+    let all_are = |index: usize, value: &str| rows.iter().all(|row| row[index] == value);
+    let hidden = [
         ("pool", all_are(3, &rows[0][3])),
         ("priority", all_are(4, "")),
     ];
-    for (column, _) in left_out.into_iter().filter(|(_, is_left_out)| *is_left_out) {
-        if let Some(place) = columns.iter().position(|(known, _)| *known == column) {
-            columns.remove(place);
+    for (column, _) in hidden.into_iter().filter(|(_, is_hidden)| *is_hidden) {
+        if let Some(index) = columns.iter().position(|(known, _)| *known == column) {
+            columns.remove(index);
             for row in &mut rows {
-                row.remove(place);
+                row.remove(index);
             }
         }
     }
@@ -112,14 +113,14 @@ fn never_started(list: &RunList) -> String {
             reasons.entry(detail).or_default().push(&run.id);
         }
     }
-    let told = reasons.into_iter().map(|(detail, runs)| {
+    let lines = reasons.into_iter().map(|(detail, runs)| {
         let more = match runs.len() {
             1 => String::new(),
             count => format!(" and {} more", count - 1),
         };
         format!("{}{more}: {}\n", runs[0], plain(detail))
     });
-    told.collect()
+    lines.collect()
 }
 
 /// Its name, and what sets it apart in its array.
@@ -171,23 +172,23 @@ pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
 }
 
 /// Whether a metric is the user's own; the SDK's readings of the machine stand under `system/`.
-pub fn is_own_metric(key: &str) -> bool {
+pub fn is_user_metric(key: &str) -> bool {
     !key.starts_with("system/") && !key.starts_with("system.")
 }
 
 /// The newest values in one line, at most so many.
-pub fn metrics_line(metrics: &BTreeMap<String, MetricLatest>, most: usize) -> String {
+pub fn metrics_line(metrics: &BTreeMap<String, MetricLatest>, limit: usize) -> String {
     let own: Vec<(&String, &MetricLatest)> = metrics
         .iter()
-        .filter(|(key, _)| is_own_metric(key))
+        .filter(|(key, _)| is_user_metric(key))
         .collect();
     let mut parts: Vec<String> = own
         .iter()
-        .take(most)
+        .take(limit)
         .map(|(key, latest)| format!("{}={}", plain(key), metric(latest.value)))
         .collect();
-    if own.len() > most {
-        parts.push(format!("and {} more", own.len() - most));
+    if own.len() > limit {
+        parts.push(format!("and {} more", own.len() - limit));
     }
     parts.join(" ")
 }
@@ -201,7 +202,7 @@ pub fn run(
 ) -> String {
     let mut text = String::new();
     if let Some(run) = run {
-        text.push_str(&run_head(run, now_us, paint));
+        text.push_str(&run_header(run, now_us, paint));
         for attempt in &run.attempts {
             text.push_str(&attempt_text(attempt, now_us));
             let resumed = tracked.and_then(|tracked| resumed(tracked, attempt.number));
@@ -215,7 +216,7 @@ pub fn run(
             ("user", plain(&tracked.user)),
             ("tags", tags(&tracked.tags)),
             ("parent", tracked.parent.clone().unwrap_or_default()),
-            ("started", moment(tracked.started_us)),
+            ("started", utc_timestamp(tracked.started_us)),
             (
                 "took",
                 tracked
@@ -230,9 +231,10 @@ pub fn run(
         text.push_str(&format!("\n{details}"));
     }
     if let Some(tracked) = tracked {
-        let charged = run.map(|run| &run.spec.tags);
-        let is_own = |key: &String| charged.is_some_and(|charged| !charged.contains_key(key));
-        let own = tracked.tags.iter().filter(|(key, _)| is_own(key));
+        let cost_tags = run.map(|run| &run.spec.tags);
+        let is_script_tag =
+            |key: &String| cost_tags.is_some_and(|cost_tags| !cost_tags.contains_key(key));
+        let own = tracked.tags.iter().filter(|(key, _)| is_script_tag(key));
         let own: BTreeMap<_, _> = own
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
@@ -245,7 +247,7 @@ pub fn run(
     text
 }
 
-fn run_head(run: &RunView, now_us: u64, paint: Paint) -> String {
+fn run_header(run: &RunView, now_us: u64, paint: Paint) -> String {
     let spec = &run.spec;
     pairs(&[
         ("run", run.id.clone()),
@@ -278,7 +280,10 @@ fn run_head(run: &RunView, now_us: u64, paint: Paint) -> String {
         ("pool", pool::full(run)),
         (
             "priority",
-            plain(&shown(spec.priority, spec.priority_class.as_deref())),
+            plain(&format_priority(
+                spec.priority,
+                spec.priority_class.as_deref(),
+            )),
         ),
         ("tags", tags(&spec.tags)),
         (
@@ -293,14 +298,14 @@ fn run_head(run: &RunView, now_us: u64, paint: Paint) -> String {
         ("secrets", plain(&spec.secrets.join(", "))),
         (
             "devices",
-            devices_asked(spec) + if run.simulated { " (simulated)" } else { "" },
+            requested_devices(spec) + if run.simulated { " (simulated)" } else { "" },
         ),
         (
             "time limit",
             spec.time_limit_ms.map(duration_ms).unwrap_or_default(),
         ),
         ("cut off", on_disconnect(spec)),
-        ("submitted", moment(run.submitted_us)),
+        ("submitted", utc_timestamp(run.submitted_us)),
         ("took", run_duration(run, now_us)),
         ("GPU hours", gpu_hours(run.gpu_us)),
         ("cost", money(run.cost_micro, &run.currency)),
@@ -308,7 +313,7 @@ fn run_head(run: &RunView, now_us: u64, paint: Paint) -> String {
 }
 
 fn attempt_text(attempt: &AttemptView, now_us: u64) -> String {
-    let took = attempt
+    let elapsed = attempt
         .started_us
         .map(|start| duration(attempt.ended_us.unwrap_or(now_us).saturating_sub(start)));
     let end = attempt
@@ -317,8 +322,8 @@ fn attempt_text(attempt: &AttemptView, now_us: u64) -> String {
         .map(|end| format!(": {}", plain(end)))
         .unwrap_or_default();
     let mut text = format!("\nattempt {}  {}{end}", attempt.number, attempt.state);
-    if let Some(took) = took {
-        text.push_str(&format!("  {took}"));
+    if let Some(elapsed) = elapsed {
+        text.push_str(&format!("  {elapsed}"));
     }
     if let Some(at_us) = attempt.checkpointed_us {
         let ago = duration(now_us.saturating_sub(at_us));
@@ -326,14 +331,14 @@ fn attempt_text(attempt: &AttemptView, now_us: u64) -> String {
     }
     text.push('\n');
     for (rank, member) in attempt.members.iter().enumerate() {
-        let held: Vec<String> = member.devices.iter().map(grant).collect();
-        let held = if held.is_empty() {
+        let devices: Vec<String> = member.devices.iter().map(grant).collect();
+        let devices = if devices.is_empty() {
             "no device".to_owned()
         } else {
-            held.join(", ")
+            devices.join(", ")
         };
         text.push_str(&format!(
-            "  member {rank} on {}  {}  {held}\n",
+            "  member {rank} on {}  {}  {devices}\n",
             plain(&member.node),
             member.state
         ));
@@ -450,8 +455,8 @@ pub fn explanation(explanation: &Explanation, now_us: u64, paint: Paint) -> Stri
     for reason in &explanation.reasons {
         text.push_str(&format!("  {}\n", plain(reason)));
     }
-    if let Some(seen) = &explanation.outlook {
-        text.push_str(&indented(&outlook(seen, now_us)));
+    if let Some(estimate) = &explanation.outlook {
+        text.push_str(&indented(&start_estimate(estimate, now_us)));
     } else if explanation.queue_ahead > 0 {
         text.push_str(&format!(
             "  {} ahead of it in its pool\n",
@@ -489,13 +494,13 @@ pub fn comparison(
             rows.push(row);
         }
     };
-    let of_run = |show: &dyn Fn(&RunView) -> String| -> Vec<String> {
+    let run_cells = |show: &dyn Fn(&RunView) -> String| -> Vec<String> {
         compared
             .iter()
             .map(|(run, _)| run.as_ref().map(show).unwrap_or_default())
             .collect()
     };
-    let of_tracked = |show: &dyn Fn(&TrackedRun) -> String| -> Vec<String> {
+    let tracked_cells = |show: &dyn Fn(&TrackedRun) -> String| -> Vec<String> {
         compared
             .iter()
             .map(|(_, tracked)| tracked.as_ref().map(show).unwrap_or_default())
@@ -513,10 +518,13 @@ pub fn comparison(
             })
             .collect(),
     );
-    add("state", of_run(&|run| run.state.clone()));
-    add("devices", of_run(&|run| devices_asked(&run.spec)));
-    add("took", of_run(&|run| run_duration(run, now_us)));
-    add("cost", of_run(&|run| money(run.cost_micro, &run.currency)));
+    add("state", run_cells(&|run| run.state.clone()));
+    add("devices", run_cells(&|run| requested_devices(&run.spec)));
+    add("took", run_cells(&|run| run_duration(run, now_us)));
+    add(
+        "cost",
+        run_cells(&|run| money(run.cost_micro, &run.currency)),
+    );
     let params: BTreeSet<&String> = compared
         .iter()
         .filter_map(|(_, t)| t.as_ref())
@@ -525,7 +533,7 @@ pub fn comparison(
     for key in params {
         add(
             &plain(key),
-            of_tracked(&|t| t.params.get(key).map(scalar).unwrap_or_default()),
+            tracked_cells(&|t| t.params.get(key).map(scalar).unwrap_or_default()),
         );
     }
     let metrics: BTreeSet<&String> = compared
@@ -533,10 +541,10 @@ pub fn comparison(
         .filter_map(|(_, t)| t.as_ref())
         .flat_map(|t| t.metrics.keys())
         .collect();
-    for key in metrics.into_iter().filter(|key| is_own_metric(key)) {
+    for key in metrics.into_iter().filter(|key| is_user_metric(key)) {
         add(
             &plain(key),
-            of_tracked(&|t| {
+            tracked_cells(&|t| {
                 t.metrics
                     .get(key)
                     .map(|latest| metric(latest.value))
@@ -552,7 +560,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_that_was_stopped_and_waits_again_grows_no_older() {
+    fn duration_stops_increasing_while_requeued() {
         let mut run = crate::tests::fixtures::run();
         run.started_us = Some(60_000_000);
         run.ended_us = None;

@@ -36,7 +36,7 @@ pub fn justification(run: &RunView) -> String {
 }
 
 /// Beside the devices in a list, once the run is warned: what their idleness has cost.
-pub fn mark(run: &RunView) -> String {
+pub fn cost_suffix(run: &RunView) -> String {
     match &run.idle {
         Some(idle) if idle.warned_us.is_some() => {
             format!(", idle: {}", money(idle.cost_micro, &run.currency))
@@ -94,10 +94,10 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_is_not_warned_yet_is_not_marked_in_the_list() {
+    fn list_omits_idle_cost_before_warning() {
         let mut run = warned();
         run.idle.as_mut().expect("idle").warned_us = None;
-        assert_eq!(mark(&run), "");
-        assert_eq!(mark(&fixtures::run()), "");
+        assert_eq!(cost_suffix(&run), "");
+        assert_eq!(cost_suffix(&fixtures::run()), "");
     }
 }

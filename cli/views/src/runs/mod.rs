@@ -15,6 +15,6 @@ pub use arrays::*;
 pub use details::*;
 pub use idle::justified;
 pub use pending_uploads::unsent;
-pub use pool::pools_asked;
+pub use pool::requested_pools;
 pub use start_estimate::*;
 pub use training::{first_failure, held_outputs, outputs, resumed};

@@ -4,13 +4,13 @@ use platform_proto::http::RunView;
 
 /// In words; empty: all of it is here.
 pub fn unsent(run: &RunView) -> String {
-    let on = |is_lost| {
+    let node_names = |is_lost| {
         let nodes = run.unsent.iter().filter(|one| one.is_lost == is_lost);
         let mut names: Vec<&str> = nodes.map(|one| one.node.as_str()).collect();
         names.dedup();
         names.join(", ")
     };
-    let (sending, lost) = (on(false), on(true));
+    let (sending, lost) = (node_names(false), node_names(true));
     let sending = (!sending.is_empty())
         .then(|| format!("{sending} still sends files, metrics or logs of {}", run.id));
     let lost = (!lost.is_empty()).then(|| {
@@ -32,7 +32,7 @@ mod tests {
     use platform_proto::http::UnsentView;
 
     #[test]
-    fn who_still_sends_and_who_cannot_is_told_apart() {
+    fn distinguishes_uploading_nodes_from_lost_nodes() {
         let mut run = crate::tests::fixtures::run();
         assert_eq!(unsent(&run), "");
         run.unsent = [("node-1", false), ("node-2", true)]

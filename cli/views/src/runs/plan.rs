@@ -1,9 +1,9 @@
 //! What a submit would do, and what a run did: the two texts with which every `platform run` begins and ends. Pure.
 
-use super::spec::{self, command_line, devices_asked, on_disconnect, tags};
+use super::spec::{self, command_line, on_disconnect, requested_devices, tags};
 use crate::{
-    budgets_drawn_on, elements, first_failure, first_sets, grant, is_own_metric, outlook, outputs,
-    pools_asked, resumed,
+    applicable_budgets, elements, first_failure, first_sets, grant, is_user_metric, outputs,
+    requested_pools, resumed, start_estimate,
 };
 use cli_output::Paint;
 use cli_output::amounts::{bytes, count, gpu_hours, memory, metric, milli, money};
@@ -13,9 +13,9 @@ use platform_proto::http::{CostReport, RunSpec, RunView, SubmitResponse, Tracked
 use platform_spec::{duration, duration_ms};
 
 /// Preparing is charged too: from here on the summary says how long it took.
-const WORTH_SAYING_US: u64 = 1_000_000;
+const MIN_REPORTED_SETUP_US: u64 = 1_000_000;
 /// A long tail of metrics hides the summary; `runs show` has them all.
-const MOST_METRICS: usize = 12;
+const MAX_METRICS: usize = 12;
 
 type Rows = Vec<(&'static str, String)>;
 
@@ -34,27 +34,27 @@ pub struct Upload {
 
 /// The plan, shown before a submit.
 pub fn plan(plan: &SubmitResponse, upload: Option<&Upload>, paint: Paint) -> String {
-    let mut rows = workload(plan, upload);
-    rows.extend(place(plan));
-    rows.extend(order(&plan.spec));
-    rows.extend(elements_of(plan));
-    rows.extend(times(plan));
-    rows.extend(saving(&plan.spec));
+    let mut rows = workload_rows(plan, upload);
+    rows.extend(resource_rows(plan));
+    rows.extend(scheduling_rows(&plan.spec));
+    rows.extend(array_rows(plan));
+    rows.extend(limit_rows(plan));
+    rows.extend(checkpoint_rows(&plan.spec));
     rows.extend([
         ("price", price(plan)),
-        ("budgets", budgets_drawn_on(&plan.budgets)),
+        ("budgets", applicable_budgets(&plan.budgets)),
         ("queue", queue(plan)),
     ]);
     let mut text = paint.bold("plan") + "\n" + &indented(&pairs(&rows));
     for warning in &plan.warnings {
-        let warns = paint.yellow("warning:");
-        text.push_str(&format!("{warns} {}\n", plain(warning)));
+        let label = paint.yellow("warning:");
+        text.push_str(&format!("{label} {}\n", plain(warning)));
     }
     text
 }
 
 /// Marks what the server has filled in.
-fn default(plan: &SubmitResponse, fields: &[&str]) -> &'static str {
+fn default_marker(plan: &SubmitResponse, fields: &[&str]) -> &'static str {
     let is_default = |field: &String| fields.contains(&field.as_str());
     match plan.defaulted.iter().any(is_default) {
         true => " (default)",
@@ -63,10 +63,10 @@ fn default(plan: &SubmitResponse, fields: &[&str]) -> &'static str {
 }
 
 /// What runs, and what it brings along.
-fn workload(plan: &SubmitResponse, upload: Option<&Upload>) -> Rows {
+fn workload_rows(plan: &SubmitResponse, upload: Option<&Upload>) -> Rows {
     let spec = &plan.spec;
     let requirements = spec.requirements_path.as_deref();
-    let requirements = requirements.map(|path| match dependencies::read_from(path) {
+    let requirements = requirements.map(|path| match dependencies::source_file(path) {
         Some(file) => format!("dependencies in {}", plain(file)),
         None => plain(path),
     });
@@ -75,7 +75,7 @@ fn workload(plan: &SubmitResponse, upload: Option<&Upload>) -> Rows {
         count => format!("{text}, pinned versions: {count}"),
     });
     let image = spec.image.as_deref();
-    let image = image.map(|image| plain(image) + default(plan, &["image"]));
+    let image = image.map(|image| plain(image) + default_marker(plan, &["image"]));
     vec![
         ("name", plain(&spec.name)),
         ("command", plain(&command_line(&spec.command))),
@@ -96,9 +96,9 @@ fn folder(upload: &Upload) -> String {
 }
 
 /// On which devices it runs, and who is charged.
-fn place(plan: &SubmitResponse) -> Rows {
+fn resource_rows(plan: &SubmitResponse) -> Rows {
     let spec = &plan.spec;
-    let is_default = default(plan, &["gpus", "gpu_share_milli"]);
+    let is_default = default_marker(plan, &["gpus", "gpu_share_milli"]);
     let simulated = if plan.simulated { ", simulated" } else { "" };
     let cpus = spec.cpu_milli.map(|cpus| format!("{} CPUs", milli(cpus)));
     let reserved: Vec<String> = cpus
@@ -106,15 +106,18 @@ fn place(plan: &SubmitResponse) -> Rows {
         .chain(spec.memory_mib.map(memory))
         .collect();
     let tenant = spec.tenant.as_deref();
-    let tenant = tenant.map(|tenant| plain(tenant) + default(plan, &["tenant"]));
+    let tenant = tenant.map(|tenant| plain(tenant) + default_marker(plan, &["tenant"]));
     vec![
         (
             "devices",
-            format!("{}{is_default}{simulated}", devices_asked(spec)),
+            format!("{}{is_default}{simulated}", requested_devices(spec)),
         ),
         ("processes", plain(&launcher::processes(spec))),
         ("reserved", reserved.join(", ")),
-        ("pool", pools_asked(spec) + default(plan, &["pool"])),
+        (
+            "pool",
+            requested_pools(spec) + default_marker(plan, &["pool"]),
+        ),
         ("tenant", tenant.unwrap_or_default()),
         ("tags", charged_to(spec, "none")),
         (
@@ -133,8 +136,8 @@ fn charged_to(spec: &RunSpec, none: &str) -> String {
 }
 
 /// Who goes first, and what it waits for.
-fn order(spec: &RunSpec) -> Rows {
-    let priority = spec::shown(spec.priority, spec.priority_class.as_deref());
+fn scheduling_rows(spec: &RunSpec) -> Rows {
+    let priority = spec::format_priority(spec.priority, spec.priority_class.as_deref());
     let preemption = match spec.preemptible {
         Some(false) => "never: it borrows no idle quota either",
         _ => "",
@@ -153,7 +156,7 @@ fn order(spec: &RunSpec) -> Rows {
 }
 
 /// The runs of an array.
-fn elements_of(plan: &SubmitResponse) -> Rows {
+fn array_rows(plan: &SubmitResponse) -> Rows {
     let Some(count) = &plan.elements else {
         return Vec::new();
     };
@@ -164,10 +167,10 @@ fn elements_of(plan: &SubmitResponse) -> Rows {
 }
 
 /// How long it may take, and how often it is tried.
-fn times(plan: &SubmitResponse) -> Rows {
+fn limit_rows(plan: &SubmitResponse) -> Rows {
     let spec = &plan.spec;
     let limit = spec.time_limit_ms;
-    let limit = limit.map(|ms| duration_ms(ms) + default(plan, &["time_limit_ms"]));
+    let limit = limit.map(|ms| duration_ms(ms) + default_marker(plan, &["time_limit_ms"]));
     let warning = spec.warning.as_ref().map(|warning| {
         let before = duration_ms(warning.before_ms);
         format!("{} {before} before the time limit", warning.signal.as_str())
@@ -189,13 +192,13 @@ fn times(plan: &SubmitResponse) -> Rows {
 }
 
 /// How it saves and resumes, where that is not the default.
-fn saving(spec: &RunSpec) -> Rows {
+fn checkpoint_rows(spec: &RunSpec) -> Rows {
     let launch = &spec.launch;
     let outputs = match (launch.no_keep, launch.keep.join(", ")) {
-        (true, kept) if kept.is_empty() => "discarded".to_owned(),
-        (true, kept) => format!("only {kept}"),
-        (false, kept) if kept.is_empty() => kept,
-        (false, kept) => format!("all of {kept}; others up to the limit"),
+        (true, paths) if paths.is_empty() => "discarded".to_owned(),
+        (true, paths) => format!("only {paths}"),
+        (false, paths) if paths.is_empty() => paths,
+        (false, paths) => format!("all of {paths}; others up to the limit"),
     };
     vec![
         (
@@ -223,13 +226,13 @@ fn queue(plan: &SubmitResponse) -> String {
             _ => "starts now".to_owned(),
         };
     }
-    let place = match plan.queue_ahead {
+    let position = match plan.queue_ahead {
         0 => "next in the queue".to_owned(),
         ahead => format!("{ahead} ahead of it"),
     };
     match &plan.waits_because {
-        None => place,
-        Some(why) => format!("{place}; waits: {}", plain(why)),
+        None => position,
+        Some(reason) => format!("{position}; waits: {}", plain(reason)),
     }
 }
 
@@ -241,7 +244,7 @@ pub fn dry_run(
     paint: Paint,
 ) -> String {
     let mut text = self::plan(plan, upload, paint);
-    if let Some(seen) = &plan.outlook {
+    if let Some(estimate) = &plan.outlook {
         let counts: String = plan
             .reasons
             .iter()
@@ -249,7 +252,7 @@ pub fn dry_run(
             .collect();
         text.push_str(&paint.bold("until it starts"));
         text.push('\n');
-        text.push_str(&indented(&(counts + &outlook(seen, now_us))));
+        text.push_str(&indented(&(counts + &start_estimate(estimate, now_us))));
     }
     text
 }
@@ -261,10 +264,12 @@ fn price(plan: &SubmitResponse) -> String {
     let Some(count) = &plan.elements else {
         return format!("{at_most}{one} an hour");
     };
-    let alive = count.most_alive.unwrap_or(count.size).min(count.size);
-    let all = plan.price_per_hour_micro.saturating_mul(u64::from(alive));
+    let concurrency = count.most_alive.unwrap_or(count.size).min(count.size);
+    let all = plan
+        .price_per_hour_micro
+        .saturating_mul(u64::from(concurrency));
     format!(
-        "{at_most}{one} an hour each, {} with {alive} at once",
+        "{at_most}{one} an hour each, {} with {concurrency} at once",
         money(all, &plan.currency)
     )
 }
@@ -281,11 +286,11 @@ pub fn summary(
     let models: Vec<String> = models
         .map(|version| format!("{} version {}", plain(&version.name), version.version))
         .collect();
-    let files = tracked.map(own_files).filter(|files| *files > 0);
+    let files = tracked.map(artifact_count).filter(|files| *files > 0);
     let rows = pairs(&[
         ("name", plain(&run.spec.name)),
-        ("took", took(run).unwrap_or_default()),
-        ("attempts", shown(attempts)),
+        ("took", elapsed(run).unwrap_or_default()),
+        ("attempts", optional_count(attempts)),
         (
             "checkpoint",
             tracked
@@ -300,14 +305,14 @@ pub fn summary(
         ),
         ("metrics", tracked.map(metrics).unwrap_or_default()),
         ("models", models.join("\n")),
-        ("files", shown(files)),
+        ("files", optional_count(files)),
         (
             "outputs",
             tracked
                 .map(|tracked| outputs(tracked, run.ended_us.unwrap_or(0)))
                 .unwrap_or_default(),
         ),
-        ("devices", held(run)),
+        ("devices", allocated_devices(run)),
         ("cost", cost(run)),
         ("charged to", charged_to(&run.spec, "no tag")),
         ("team", team(run, team_cost).unwrap_or_default()),
@@ -315,7 +320,7 @@ pub fn summary(
     headline(run, tracked, paint) + &indented(&rows) + &next_commands(run, tracked)
 }
 
-fn shown(count: Option<usize>) -> String {
+fn optional_count(count: Option<usize>) -> String {
     count.map(|count| count.to_string()).unwrap_or_default()
 }
 
@@ -325,7 +330,11 @@ fn headline(run: &RunView, tracked: Option<&TrackedRun>, paint: Paint) -> String
         Some(0) | None => String::new(),
         Some(code) => format!(", exit code {code}"),
     };
-    let (why, hint) = match (run.state.as_str(), &run.detail, tracked.and_then(raised)) {
+    let (reason, hint) = match (
+        run.state.as_str(),
+        &run.detail,
+        tracked.and_then(last_error_line),
+    ) {
         // The exit code is then another program's.
         ("succeeded", _, Some(error)) => (
             format!(", but it recorded an error: {error}"),
@@ -335,51 +344,54 @@ fn headline(run: &RunView, tracked: Option<&TrackedRun>, paint: Paint) -> String
             ),
         ),
         ("succeeded", ..) | (_, None, _) => (String::new(), String::new()),
-        (_, Some(why), _) => (format!(": {}", plain(why)), String::new()),
+        (_, Some(reason), _) => (format!(": {}", plain(reason)), String::new()),
     };
     let (id, state) = (paint.bold(&run.id), paint.state(&run.state));
-    format!("{id} {state}{exit}{why}\n{hint}")
+    format!("{id} {state}{exit}{reason}\n{hint}")
 }
 
-fn took(run: &RunView) -> Option<String> {
+fn elapsed(run: &RunView) -> Option<String> {
     let (start_us, end_us) = run.started_us.zip(run.ended_us)?;
     let last = run.attempts.last();
     let prepared_us = last.and_then(|last| Some(last.started_us?.saturating_sub(last.placed_us)));
     let prepared = prepared_us
-        .filter(|us| *us >= WORTH_SAYING_US)
+        .filter(|us| *us >= MIN_REPORTED_SETUP_US)
         .map(|us| format!(", after {} of preparing", duration(us)));
     Some(duration(end_us.saturating_sub(start_us)) + &prepared.unwrap_or_default())
 }
 
 /// The newest value of each of its own metrics.
 fn metrics(tracked: &TrackedRun) -> String {
-    let own = tracked.metrics.iter().filter(|(key, _)| is_own_metric(key));
-    let mut metrics: Vec<String> = own
+    let user_metrics = tracked
+        .metrics
+        .iter()
+        .filter(|(key, _)| is_user_metric(key));
+    let mut metrics: Vec<String> = user_metrics
         .map(|(key, latest)| format!("{} {}", plain(key), metric(latest.value)))
         .collect();
-    if metrics.len() > MOST_METRICS {
-        let more = metrics.len() - MOST_METRICS;
-        metrics.truncate(MOST_METRICS);
+    if metrics.len() > MAX_METRICS {
+        let more = metrics.len() - MAX_METRICS;
+        metrics.truncate(MAX_METRICS);
         metrics.push(format!("and {more} more"));
     }
     metrics.join("\n")
 }
 
 /// The devices of its last attempt.
-fn held(run: &RunView) -> String {
-    let members = run.attempts.last().map(|attempt| &attempt.members);
-    let held: Vec<String> = members
+fn allocated_devices(run: &RunView) -> String {
+    let ranks = run.attempts.last().map(|attempt| &attempt.members);
+    let lines: Vec<String> = ranks
         .into_iter()
         .flatten()
-        .flat_map(|member| {
-            let node = plain(&member.node);
-            let devices = member.devices.iter();
+        .flat_map(|rank| {
+            let node = plain(&rank.node);
+            let devices = rank.devices.iter();
             devices.map(move |device| format!("{} on {node}", grant(device)))
         })
         .collect();
-    match held.is_empty() {
+    match lines.is_empty() {
         true => "none".to_owned(),
-        false => held.join("\n"),
+        false => lines.join("\n"),
     }
 }
 
@@ -400,13 +412,13 @@ fn team(run: &RunView, report: Option<&CostReport>) -> Option<String> {
 }
 
 /// The error by which its script ended, without the way there.
-fn raised(tracked: &TrackedRun) -> Option<String> {
+fn last_error_line(tracked: &TrackedRun) -> Option<String> {
     let mut lines = tracked.error.as_deref()?.lines().rev();
     lines.find(|line| !line.trim().is_empty()).map(plain)
 }
 
 /// How many files it has kept beside its log.
-fn own_files(tracked: &TrackedRun) -> usize {
+fn artifact_count(tracked: &TrackedRun) -> usize {
     let files = tracked.artifacts.iter();
     files
         .filter(|file| !file.path.starts_with("logs/attempt-"))
@@ -422,7 +434,7 @@ fn next_commands(run: &RunView, tracked: Option<&TrackedRun>) -> String {
                 "every version of the model",
             ));
         }
-        if tracked.is_some_and(|tracked| own_files(tracked) > 0) {
+        if tracked.is_some_and(|tracked| artifact_count(tracked) > 0) {
             next.push((
                 format!("platform artifacts download {}", run.id),
                 "fetch its files",
@@ -442,7 +454,7 @@ fn next_commands(run: &RunView, tracked: Option<&TrackedRun>) -> String {
         .unwrap_or(0);
     let lines: Vec<String> = next
         .iter()
-        .map(|(command, what)| format!("{command:width$}  {what}"))
+        .map(|(command, description)| format!("{command:width$}  {description}"))
         .collect();
     format!("next\n{}", indented(&lines.join("\n")))
 }

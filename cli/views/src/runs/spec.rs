@@ -7,7 +7,7 @@ use platform_spec::duration_ms;
 use std::collections::BTreeMap;
 
 /// What a spec asks of devices, in words.
-pub fn devices_asked(spec: &RunSpec) -> String {
+pub fn requested_devices(spec: &RunSpec) -> String {
     let model = spec
         .gpu_model
         .as_deref()
@@ -40,16 +40,16 @@ pub fn tags(tags: &BTreeMap<String, String>) -> String {
 }
 
 /// Marks devices that are no real ones.
-pub fn mark(simulated: bool) -> &'static str {
+pub fn simulated_label(simulated: bool) -> &'static str {
     if simulated { "simulated" } else { "" }
 }
 
 /// What becomes of it when its node is cut off, unless it is the usual.
 pub fn on_disconnect(spec: &RunSpec) -> String {
-    let Some(asked) = &spec.on_disconnect else {
+    let Some(setting) = &spec.on_disconnect else {
         return String::new();
     };
-    match (asked.mode.as_str(), asked.wait_ms) {
+    match (setting.mode.as_str(), setting.wait_ms) {
         ("fence", _) => String::new(),
         ("keep", _) => "it goes on there, and starts nowhere else".to_owned(),
         ("wait", Some(ms)) => format!(
@@ -80,7 +80,7 @@ pub fn command_line(command: &[String]) -> String {
 }
 
 /// A priority as people read it: `high (50)`, or empty for the usual one.
-pub fn shown(priority: i32, class: Option<&str>) -> String {
+pub fn format_priority(priority: i32, class: Option<&str>) -> String {
     match class {
         None if priority == 0 => String::new(),
         None => priority.to_string(),
@@ -94,10 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_priority_is_not_worth_a_word() {
-        assert_eq!(shown(0, None), "");
-        assert_eq!(shown(0, Some("normal")), "");
-        assert_eq!(shown(7, None), "7");
-        assert_eq!(shown(50, Some("high")), "high (50)");
+    fn omits_default_priority() {
+        assert_eq!(format_priority(0, None), "");
+        assert_eq!(format_priority(0, Some("normal")), "");
+        assert_eq!(format_priority(7, None), "7");
+        assert_eq!(format_priority(50, Some("high")), "high (50)");
     }
 }

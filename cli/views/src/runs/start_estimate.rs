@@ -1,47 +1,50 @@
 //! What a waiting run has before it, as text.
 
-use cli_output::amounts::{milli, moment};
+use cli_output::amounts::{milli, utc_timestamp};
 use cli_output::tables::{indented, pairs, plain};
-use platform_proto::http::{Change, GivesWay, Holder, Outlook, Position};
+use platform_proto::http::{BlockingRun, Change, PlannedPreemption, Position, StartEstimate};
 use platform_spec::duration;
 
 /// Position, holders, who gives way, when it starts and what would start it now: a line each.
-pub fn outlook(seen: &Outlook, now_us: u64) -> String {
+pub fn start_estimate(estimate: &StartEstimate, now_us: u64) -> String {
     let mut text = String::new();
-    let mut line = |said: String| {
-        text.push_str(&said);
+    let mut line = |content: String| {
+        text.push_str(&content);
         text.push('\n');
     };
-    for holder in &seen.holders {
-        line(held(holder, now_us));
+    for holder in &estimate.holders {
+        line(describe_holder(holder, now_us));
     }
-    if seen.more_holders > 0 {
-        line(format!("and {} more hold what it needs", seen.more_holders));
+    if estimate.more_holders > 0 {
+        line(format!(
+            "and {} more hold what it needs",
+            estimate.more_holders
+        ));
     }
-    if let Some(position) = &seen.position {
-        line(place(position));
-        if let Some(why) = &position.why {
-            line(plain(why));
+    if let Some(position) = &estimate.position {
+        line(describe_position(position));
+        if let Some(reason) = &position.why {
+            line(plain(reason));
         }
     }
-    if let Some(gives_way) = &seen.gives_way {
-        line(way(gives_way, now_us));
+    if let Some(preemption) = &estimate.gives_way {
+        line(describe_preemption(preemption, now_us));
     }
-    if seen.starts_now {
+    if estimate.starts_now {
         line("the next plan starts it".to_owned());
         return text;
     }
-    line(match &seen.start {
+    line(match &estimate.start {
         Some(start) if start.earliest_us <= now_us => format!(
             "starts by {} ({}), if runs last as they did before",
-            moment(start.latest_us),
+            utc_timestamp(start.latest_us),
             from_now(start.latest_us, now_us)
         ),
         Some(start) => format!(
             "starts between {} ({}) and {} ({}), if runs last as they did before",
-            moment(start.earliest_us),
+            utc_timestamp(start.earliest_us),
             from_now(start.earliest_us, now_us),
-            moment(start.latest_us),
+            utc_timestamp(start.latest_us),
             from_now(start.latest_us, now_us)
         ),
         None => {
@@ -49,14 +52,14 @@ pub fn outlook(seen: &Outlook, now_us: u64) -> String {
                 .to_owned()
         }
     });
-    if seen.changes.is_empty() {
+    if estimate.changes.is_empty() {
         return text;
     }
     text.push_str("would start now with\n");
-    let changes: Vec<(String, String)> = seen.changes.iter().map(change).collect();
+    let changes: Vec<(String, String)> = estimate.changes.iter().map(change).collect();
     let rows: Vec<(&str, String)> = changes
         .iter()
-        .map(|(flags, words)| (flags.as_str(), words.clone()))
+        .map(|(flags, description)| (flags.as_str(), description.clone()))
         .collect();
     text.push_str(&indented(&pairs(&rows)));
     text
@@ -77,13 +80,13 @@ fn gpus(held_milli: u64) -> String {
     )
 }
 
-fn held(holder: &Holder, now_us: u64) -> String {
+fn describe_holder(holder: &BlockingRun, now_us: u64) -> String {
     let until = if holder.stopping {
         ", and has been told to stop".to_owned()
     } else if let Some(us) = holder.until_us {
         format!(
             " until {} ({}) at the latest",
-            moment(us),
+            utc_timestamp(us),
             from_now(us, now_us)
         )
     } else if let Some(us) = holder.limit_us {
@@ -99,7 +102,7 @@ fn held(holder: &Holder, now_us: u64) -> String {
     )
 }
 
-fn place(position: &Position) -> String {
+fn describe_position(position: &Position) -> String {
     format!(
         "position {} of {} in the queue of its tenant, which is tenant {} of {} to get free GPUs",
         position.ahead + 1,
@@ -109,15 +112,15 @@ fn place(position: &Position) -> String {
     )
 }
 
-fn way(gives_way: &GivesWay, now_us: u64) -> String {
-    let runs: Vec<String> = gives_way.runs.iter().map(|run| plain(run)).collect();
+fn describe_preemption(preemption: &PlannedPreemption, now_us: u64) -> String {
+    let runs: Vec<String> = preemption.runs.iter().map(|run| plain(run)).collect();
     format!(
         "{} to give way to it {}",
         match runs.as_slice() {
             [one] => format!("{one} is"),
             several => format!("{} are", several.join(", ")),
         },
-        from_now(gives_way.at_us, now_us)
+        from_now(preemption.at_us, now_us)
     )
 }
 

@@ -1,6 +1,6 @@
 //! A run's checkpoints, outputs, provenance and first failure.
 
-use cli_output::amounts::{bytes, moment};
+use cli_output::amounts::{bytes, utc_timestamp};
 use cli_output::tables::plain;
 use platform_proto::http::{
     CheckpointView, GitRevision, OutputGroup, OutputReport, OutputStatus, RunView, TrackedRun,
@@ -27,7 +27,7 @@ pub fn checkpoints(tracked: &TrackedRun) -> String {
         let paths = names(&checkpoint.paths, checkpoint.paths.len() as u64);
         format!(
             "{step}saved {}: {paths} ({})\n",
-            moment(checkpoint.saved_us),
+            utc_timestamp(checkpoint.saved_us),
             bytes(checkpoint.size_bytes)
         )
     };
@@ -40,7 +40,7 @@ pub fn resumed(tracked: &TrackedRun, attempt: u32) -> Option<String> {
         .resumes
         .iter()
         .find(|resume| resume.attempt == attempt)?;
-    Some(plain(&resume.describe(moment)))
+    Some(plain(&resume.describe(utc_timestamp)))
 }
 
 /// What became of the files that a run wrote. Of earlier attempts only the files that are not artifacts are named.
@@ -102,15 +102,15 @@ fn output_group(run: &str, report: &OutputReport, group: &OutputGroup, now_us: u
     let names = names(&group.largest, group.count);
     let files = format!("{names} ({})", bytes(group.size_bytes));
     let (node, until_us) = (plain(&report.node), report.held_until_us.unwrap_or(0));
-    let held = |what: &str, next: &str| match &report.error {
-        Some(error) => format!("{what}: {files}\n  not on {node}: {}", plain(error)),
+    let held = |label: &str, next: &str| match &report.error {
+        Some(error) => format!("{label}: {files}\n  not on {node}: {}", plain(error)),
         None if until_us < now_us => format!(
-            "{what}: {files}\n  deleted from {node} at {}",
-            moment(until_us)
+            "{label}: {files}\n  deleted from {node} at {}",
+            utc_timestamp(until_us)
         ),
         None => format!(
-            "{what}: {files}\n  on {node} until {}; {next}",
-            moment(until_us)
+            "{label}: {files}\n  on {node} until {}; {next}",
+            utc_timestamp(until_us)
         ),
     };
     let by_administrator = "an administrator can copy them";

@@ -1,7 +1,7 @@
 //! Deployments as text: what is served where, and the stages of a release on its way there.
 
 use cli_output::Paint;
-use cli_output::amounts::{ago, memory, metric, milli, moment};
+use cli_output::amounts::{ago, memory, metric, milli, utc_timestamp};
 use cli_output::tables::{pairs, plain, ranked_table, table};
 use platform_proto::http::{
     ApprovalList, ApprovalView, DeploymentList, DeploymentView, MetricLatest, ModelView,
@@ -19,13 +19,13 @@ pub struct Stage {
     /// What is done.
     pub title: &'static str,
     /// How long it took, or has taken.
-    pub took_us: u64,
+    pub elapsed_us: u64,
     /// How long it takes usually, where that is known.
-    pub usual: Option<(u64, u32)>,
+    pub typical: Option<(u64, u32)>,
     /// Whether it is over.
-    pub is_over: bool,
+    pub is_finished: bool,
     /// What came of it, or what is done just now.
-    pub words: String,
+    pub message: String,
 }
 
 /// `platform deployments list`.
@@ -73,7 +73,7 @@ pub fn traffic(history: &TrafficHistory, paint: Paint) -> String {
     }
     let rows = history.minutes.iter().map(|minute| {
         vec![
-            moment(minute.from_us),
+            utc_timestamp(minute.from_us),
             format!("v{}", minute.version),
             minute.requests.to_string(),
             minute.errors.to_string(),
@@ -114,7 +114,7 @@ pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> Str
                 release.state.clone(),
                 replicas(release),
                 format!("{} %", release.weight_percent),
-                each(release),
+                replica_resources(release),
                 plain(&release.user),
                 match release.requested_us {
                     0 => String::new(),
@@ -143,7 +143,7 @@ pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> Str
 }
 
 /// What each replica has.
-fn each(release: &ReleaseView) -> String {
+fn replica_resources(release: &ReleaseView) -> String {
     let mut parts = Vec::new();
     parts.extend(
         release
@@ -160,7 +160,7 @@ fn each(release: &ReleaseView) -> String {
 fn notes(release: &ReleaseView) -> String {
     let version = release.version;
     let mut text = String::new();
-    let mut note = |words: String| text.push_str(&format!("v{version}: {words}\n"));
+    let mut note = |message: String| text.push_str(&format!("v{version}: {message}\n"));
     if let Some(detail) = &release.detail {
         note(plain(detail));
     }
@@ -179,12 +179,12 @@ fn notes(release: &ReleaseView) -> String {
     if let Some(image) = &release.image {
         note(format!("in containers, on {}", plain(image)));
     }
-    for left in &release.overrides {
+    for change in &release.overrides {
         note(format!(
             "{}: {} instead of {}",
-            plain(&left.key),
-            plain(&left.after),
-            plain(&left.before)
+            plain(&change.key),
+            plain(&change.after),
+            plain(&change.before)
         ));
     }
     if let Some(reason) = &release.reason {
@@ -206,15 +206,15 @@ pub fn release_history(deployment: &DeploymentView, paint: Paint) -> String {
                 Some(percent) => format!("{} {percent} %", step.state),
                 None => step.state.clone(),
             };
-            let lasted = next.map(|next| duration(next.at_us.saturating_sub(step.at_us)));
-            let words = release.detail.as_deref().filter(|_| step.state == "failed");
+            let elapsed = next.map(|next| duration(next.at_us.saturating_sub(step.at_us)));
+            let message = release.detail.as_deref().filter(|_| step.state == "failed");
             let row = vec![
-                moment(step.at_us),
+                utc_timestamp(step.at_us),
                 format!("v{}", release.version),
                 state,
-                lasted.unwrap_or_default(),
+                elapsed.unwrap_or_default(),
                 plain(&release.user),
-                words.map(plain).unwrap_or_default(),
+                message.map(plain).unwrap_or_default(),
             ];
             // Several steps may come at one moment.
             steps.push(((step.at_us, at), row));
@@ -277,18 +277,18 @@ pub fn stages(
     let staged = entered(&["staged"]);
     let mut stages = Vec::new();
     let mut add =
-        |title, from: Option<u64>, to: Option<u64>, usual: Option<&str>, words: String| {
+        |title, from: Option<u64>, to: Option<u64>, typical: Option<&str>, message: String| {
             let Some(from_us) = from else { return };
             let to = to.or(ended);
             stages.push(Stage {
                 title,
-                took_us: to.unwrap_or(now_us).saturating_sub(from_us),
-                usual: usual.and_then(|state| usually(release, state)),
-                is_over: to.is_some(),
-                words,
+                elapsed_us: to.unwrap_or(now_us).saturating_sub(from_us),
+                typical: typical.and_then(|state| typical_duration(release, state)),
+                is_finished: to.is_some(),
+                message,
             });
         };
-    let doing = |state: &str| match &release.detail {
+    let activity = |state: &str| match &release.detail {
         Some(detail) if release.state == state => plain(detail),
         _ => String::new(),
     };
@@ -301,7 +301,7 @@ pub fn stages(
         built_at,
         None,
         match built_at {
-            None => doing("validating"),
+            None => activity("validating"),
             Some(_) => String::new(),
         },
     );
@@ -311,7 +311,7 @@ pub fn stages(
         starting,
         Some("validating"),
         if starting.is_some() {
-            validated(release, measured)
+            validation_summary(release, measured)
         } else {
             String::new()
         },
@@ -322,9 +322,9 @@ pub fn stages(
         starting,
         staged,
         Some("starting"),
-        match doing("starting") {
-            doing if doing.is_empty() || staged.is_some() => ready,
-            doing => format!("{ready} · {doing}"),
+        match activity("starting") {
+            activity if activity.is_empty() || staged.is_some() => ready,
+            activity => format!("{ready} · {activity}"),
         },
     );
     let weights: Vec<String> = release
@@ -334,7 +334,7 @@ pub fn stages(
         .collect();
     let serving = entered(&["serving"]);
     if release.goal == "production" {
-        let is_at_once = weights.is_empty();
+        let skips_canary = weights.is_empty();
         let mut all = weights;
         all.extend(serving.map(|_| "100 %".to_owned()));
         add(
@@ -344,13 +344,13 @@ pub fn stages(
             None,
             match all.len() {
                 0 => String::new(),
-                _ if is_at_once => "all requests at once".to_owned(),
+                _ if skips_canary => "all requests at once".to_owned(),
                 _ => format!(
                     "canary {}{}",
                     all.join(" → "),
-                    match doing("promoting") {
-                        doing if doing.is_empty() => doing,
-                        doing => format!(" · {doing}"),
+                    match activity("promoting") {
+                        activity if activity.is_empty() => activity,
+                        activity => format!(" · {activity}"),
                     }
                 ),
             },
@@ -359,20 +359,20 @@ pub fn stages(
     stages
 }
 
-fn usually(release: &ReleaseView, state: &str) -> Option<(u64, u32)> {
-    let usual = release.usual.iter().find(|one| one.state == state)?;
-    Some((usual.median_ms * 1000, usual.count))
+fn typical_duration(release: &ReleaseView, state: &str) -> Option<(u64, u32)> {
+    let typical = release.usual.iter().find(|one| one.state == state)?;
+    Some((typical.median_ms * 1000, typical.count))
 }
 
 /// What the run that tried a model has found.
-fn validated(release: &ReleaseView, measured: &BTreeMap<String, MetricLatest>) -> String {
+fn validation_summary(release: &ReleaseView, measured: &BTreeMap<String, MetricLatest>) -> String {
     let value = |key: &str| measured.get(key).map(|latest| latest.value);
     let mut parts = Vec::new();
     if let Some(found) = release.metric.value {
         let needed = &release.metric.needed;
-        let asked = needed.split(['<', '>']).next();
+        let required = needed.split(['<', '>']).next();
         let other = release.metric.measured.as_deref();
-        let other = other.filter(|name| asked != Some(name));
+        let other = other.filter(|name| required != Some(name));
         let name = other.map_or_else(String::new, |name| format!("{} ", plain(name)));
         parts.push(format!("{} ({name}{})", plain(needed), metric(found)));
     }
@@ -389,8 +389,8 @@ fn validated(release: &ReleaseView, measured: &BTreeMap<String, MetricLatest>) -
 
 /// A stage on one line.
 pub fn stage_line(stage: &Stage) -> String {
-    let seconds = stage.took_us / 1_000_000;
-    let usual = match stage.usual.filter(|_| !stage.is_over) {
+    let seconds = stage.elapsed_us / 1_000_000;
+    let typical = match stage.typical.filter(|_| !stage.is_finished) {
         Some((median_us, count)) => {
             let seconds = median_us / 1_000_000;
             format!(
@@ -401,12 +401,12 @@ pub fn stage_line(stage: &Stage) -> String {
         }
         None => String::new(),
     };
-    let words = match stage.words.as_str() {
+    let message = match stage.message.as_str() {
         "" => String::new(),
-        words => format!("   {words}"),
+        message => format!("   {message}"),
     };
     let line = format!(
-        "{:TITLE_WIDTH$} {}:{:02}{usual}{words}",
+        "{:TITLE_WIDTH$} {}:{:02}{typical}{message}",
         stage.title,
         seconds / 60,
         seconds % 60
@@ -458,7 +458,7 @@ pub fn approvals(list: &ApprovalList, now_us: u64, paint: Paint) -> String {
                 plain(&one.user),
                 plain(&one.needed_for.join("; ")),
                 one.by.as_deref().map(plain).unwrap_or_default(),
-                until(one, now_us),
+                expires_in(one, now_us),
             ]
         })
         .collect();
@@ -473,7 +473,7 @@ pub fn approvals(list: &ApprovalList, now_us: u64, paint: Paint) -> String {
     table(&heading, rows, paint)
 }
 
-fn until(approval: &ApprovalView, now_us: u64) -> String {
+fn expires_in(approval: &ApprovalView, now_us: u64) -> String {
     match approval.state.as_str() {
         "awaited" => duration(approval.expires_us.saturating_sub(now_us)),
         _ => String::new(),
@@ -482,7 +482,7 @@ fn until(approval: &ApprovalView, now_us: u64) -> String {
 
 /// `platform approvals show`.
 pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: u64) -> String {
-    let of_release = |read: fn(&ReleaseView) -> String| release.map(read).unwrap_or_default();
+    let field = |read: fn(&ReleaseView) -> String| release.map(read).unwrap_or_default();
     pairs(&[
         (
             "release",
@@ -493,19 +493,16 @@ pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: 
         ("needed for", plain(&approval.needed_for.join("\n"))),
         (
             "reason",
-            of_release(|release| release.reason.as_deref().map(plain).unwrap_or_default()),
+            field(|release| release.reason.as_deref().map(plain).unwrap_or_default()),
         ),
-        ("goes to", of_release(|release| release.goal.clone())),
-        (
-            "replicas",
-            of_release(|release| release.replicas.to_string()),
-        ),
-        ("each", of_release(each)),
+        ("goes to", field(|release| release.goal.clone())),
+        ("replicas", field(|release| release.replicas.to_string())),
+        ("each", field(replica_resources)),
         (
             "overrides",
-            of_release(|release| {
-                let left = release.overrides.iter();
-                let lines = left.map(|one| {
+            field(|release| {
+                let overrides = release.overrides.iter();
+                let lines = overrides.map(|one| {
                     format!(
                         "{}: {} → {}",
                         plain(&one.key),
@@ -524,6 +521,6 @@ pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: 
             "their reason",
             approval.reason.as_deref().map(plain).unwrap_or_default(),
         ),
-        ("ends in", until(approval, now_us)),
+        ("ends in", expires_in(approval, now_us)),
     ])
 }

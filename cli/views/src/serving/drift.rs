@@ -2,7 +2,7 @@
 
 use cli_output::Paint;
 use cli_output::amounts::metric;
-use cli_output::tables::{markup, plain, ranked_table};
+use cli_output::tables::{escape_markup, plain, ranked_table};
 use serde::Serialize;
 use std::fmt::Write as _;
 
@@ -39,7 +39,7 @@ pub struct ColumnDrift {
 const HEADING: [&str; 4] = ["column", "PSI", "test", "verdict"];
 
 /// What it takes to know more, while nothing is known.
-const NOTHING: &str = "nothing is measured yet: it takes a model that was registered with reference=, and 200 rows \
+const NO_DATA_MESSAGE: &str = "nothing is measured yet: it takes a model that was registered with reference=, and 200 rows \
                        that were asked since";
 
 /// The look of the page: it must stand alone, also where no network is.
@@ -50,7 +50,7 @@ color:#222;background:#fff}table{border-collapse:collapse;width:100%}th,td{text-
 /// `platform deployments drift`.
 pub fn drift(drift: &Drift, paint: Paint) -> String {
     if drift.columns.is_empty() {
-        return format!("{NOTHING}\n");
+        return format!("{NO_DATA_MESSAGE}\n");
     }
     let rows = drift.columns.iter().map(|column| cells(column).to_vec());
     let heading: Vec<_> = HEADING.into_iter().zip([0, 2, 3, 1]).collect();
@@ -62,8 +62,8 @@ fn cells(column: &ColumnDrift) -> [String; 4] {
         .test
         .zip(column.figure)
         .map(|(test, figure)| match test {
-            "kolmogorov_smirnov" => format!("Kolmogorov-Smirnov {}", likelihood(figure)),
-            "chi_squared" => format!("chi-squared {}", likelihood(figure)),
+            "kolmogorov_smirnov" => format!("Kolmogorov-Smirnov {}", p_value(figure)),
+            "chi_squared" => format!("chi-squared {}", p_value(figure)),
             "wasserstein" => format!("Wasserstein {}", metric(figure)),
             _ => format!("Jensen-Shannon {}", metric(figure)),
         });
@@ -75,7 +75,7 @@ fn cells(column: &ColumnDrift) -> [String; 4] {
     ]
 }
 
-fn likelihood(figure: f64) -> String {
+fn p_value(figure: f64) -> String {
     if figure < 0.001 {
         "p < 0.001".to_owned()
     } else {
@@ -85,13 +85,13 @@ fn likelihood(figure: f64) -> String {
 
 /// The same as a page of its own, without scripts.
 pub fn drift_page(drift: &Drift) -> String {
-    let title = format!("{} v{}", markup(&drift.model), drift.version);
+    let title = format!("{} v{}", escape_markup(&drift.model), drift.version);
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<title>Drift of {title}</title>\n\
          <style>{STYLE}</style>\n<h1>Drift of {title}</h1>\n"
     );
     if drift.columns.is_empty() {
-        let _ = writeln!(page, "<p>{}", markup(NOTHING));
+        let _ = writeln!(page, "<p>{}", escape_markup(NO_DATA_MESSAGE));
         return page;
     }
     page.push_str(
@@ -105,7 +105,7 @@ pub fn drift_page(drift: &Drift) -> String {
     for column in &drift.columns {
         let _ = write!(page, "<tr class=\"{}\">", column.verdict);
         for cell in cells(column) {
-            let _ = write!(page, "<td>{}", markup(&cell));
+            let _ = write!(page, "<td>{}", escape_markup(&cell));
         }
         page.push('\n');
     }

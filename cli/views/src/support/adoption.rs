@@ -1,7 +1,7 @@
 //! How much of what the GPUs do is runs of the platform, as text.
 
 use cli_output::Paint;
-use cli_output::amounts::{gpu_hours, moment};
+use cli_output::amounts::{gpu_hours, utc_timestamp};
 use cli_output::tables::{csv_cell, pairs, plain, ranked_table};
 use platform_proto::http::AdoptionReport;
 
@@ -48,8 +48,8 @@ pub fn adoption(report: &AdoptionReport, paint: Paint) -> String {
     }
     text.push_str(&format!(
         "from {} to {}\n",
-        moment(report.since_us),
-        moment(report.until_us)
+        utc_timestamp(report.since_us),
+        utc_timestamp(report.until_us)
     ));
     if report.simulated {
         text.push_str("some of the runs were on simulated devices\n");

@@ -3,16 +3,16 @@
 use crate::explanation;
 use cli_output::Paint;
 use cli_output::amounts::{ago, count};
-use cli_output::escapes::Strip;
+use cli_output::escapes::EscapeFilter;
 use cli_output::tables::{indented, pairs, plain, ranked_table, table};
 use coordinator_reports::friction::{FrictionCluster, FrictionCount, FrictionReport};
 use platform_proto::http::{BuddyList, CalendarKind, CalendarView, HelpView};
 use platform_spec::{Zone, duration};
 
 /// Commands and next steps that a cluster names.
-const MOST_NAMED: usize = 4;
+const MAX_NAMES: usize = 4;
 /// Characters of a question that a list shows.
-const QUESTION_IN_LIST: usize = 60;
+const QUESTION_PREVIEW_CHARS: usize = 60;
 
 /// `platform friction`. `period` is "this month" or the like.
 pub fn friction(
@@ -47,18 +47,18 @@ pub fn friction(
 
 fn details(cluster: &FrictionCluster, names: bool) -> String {
     let listed = |counts: &[FrictionCount]| {
-        let named = counts.iter().take(MOST_NAMED);
+        let named = counts.iter().take(MAX_NAMES);
         let mut parts: Vec<String> = named
             .map(|one| format!("{} ({})", one.name, one.count))
             .collect();
-        let others: u64 = counts.iter().skip(MOST_NAMED).map(|one| one.count).sum();
+        let others: u64 = counts.iter().skip(MAX_NAMES).map(|one| one.count).sum();
         parts.extend((others > 0).then(|| format!("others ({others})")));
         parts
     };
     let mut next = listed(&cluster.next);
     next.extend((!cluster.stuck.is_empty()).then(|| format!("nothing ({})", cluster.stuck.len())));
-    let took = cluster.median_us.zip(cluster.longest_us);
-    let took = took.map(|(median_us, longest_us)| {
+    let elapsed = cluster.median_us.zip(cluster.longest_us);
+    let elapsed = elapsed.map(|(median_us, longest_us)| {
         format!(
             "{} (median), {} (longest)",
             duration(median_us),
@@ -75,15 +75,15 @@ fn details(cluster: &FrictionCluster, names: bool) -> String {
     pairs(&[
         ("command", listed(&cluster.commands).join(", ")),
         ("did next", next.join(", ")),
-        ("after", took.unwrap_or_default()),
+        ("after", elapsed.unwrap_or_default()),
         ("people", named(&cluster.people)),
         ("stuck", named(&cluster.stuck)),
     ])
 }
 
 /// Somebody's lines, without what could steer the terminal.
-fn lines(text: &str) -> String {
-    let text = Strip::new(false).push(text.as_bytes());
+fn sanitize(text: &str) -> String {
+    let text = EscapeFilter::new(false).push(text.as_bytes());
     String::from_utf8_lossy(&text)
         .lines()
         .map(|line| plain(line) + "\n")
@@ -115,12 +115,12 @@ pub fn help_request(request: &HelpView, now_us: u64, paint: Paint) -> String {
                 ago(request.asked_us, now_us)
             ),
         ),
-        ("question", lines(&request.question)),
+        ("question", sanitize(&request.question)),
         (
             "answer",
             closed
                 .and_then(|closed| closed.answer.as_deref())
-                .map(lines)
+                .map(sanitize)
                 .unwrap_or_default(),
         ),
         (
@@ -140,7 +140,7 @@ pub fn help_request(request: &HelpView, now_us: u64, paint: Paint) -> String {
             None => format!(
                 "{}\n{}",
                 paint.bold("the end of its log:"),
-                indented(&lines(&run.log))
+                indented(&sanitize(&run.log))
             ),
         });
     }
@@ -154,7 +154,7 @@ pub fn help_requests(requests: &[HelpView], now_us: u64, paint: Paint) -> String
     }
     let row = |request: &HelpView| {
         let mut question = plain(&request.question);
-        if let Some((cut, _)) = question.char_indices().nth(QUESTION_IN_LIST) {
+        if let Some((cut, _)) = question.char_indices().nth(QUESTION_PREVIEW_CHARS) {
             question.replace_range(cut.., "…");
         }
         vec![

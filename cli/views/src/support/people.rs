@@ -1,7 +1,7 @@
 //! The directory of engineers and the notes of the adoption report, as text.
 
 use cli_output::Paint;
-use cli_output::amounts::{gpu_hours, moment};
+use cli_output::amounts::{gpu_hours, utc_timestamp};
 use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::{
     AccessRevoked, NoteKind, NoteList, NoteView, PeopleImported, PersonList, PersonRecord,
@@ -9,14 +9,14 @@ use platform_proto::http::{
 };
 
 /// Names that the result of an import shows of each kind; `--json` has all.
-const MOST_NAMED: usize = 30;
+const MAX_NAMES: usize = 30;
 
 fn optional(text: Option<&String>) -> String {
     text.map(|text| plain(text)).unwrap_or_default()
 }
 
-fn stays(person: &PersonView) -> String {
-    let stay = |stay: &StayView| match (&stay.joined, &stay.left) {
+fn active_periods(person: &PersonView) -> String {
+    let period = |period: &StayView| match (&period.joined, &period.left) {
         (None, None) => "always".to_owned(),
         (Some(joined), None) => format!("from {joined}"),
         (None, Some(left)) => format!("until {left}"),
@@ -24,7 +24,7 @@ fn stays(person: &PersonView) -> String {
     };
     match person.stays.as_slice() {
         [] => "never".to_owned(),
-        some => some.iter().map(stay).collect::<Vec<_>>().join(", "),
+        some => some.iter().map(period).collect::<Vec<_>>().join(", "),
     }
 }
 
@@ -40,7 +40,7 @@ pub fn people(list: &PersonList, paint: Paint) -> String {
             optional(person.team.as_ref()),
             plain(&person.os_users.join(" ")),
             person.sources.join(", "),
-            stays(person),
+            active_periods(person),
         ]
     });
     let heading = [
@@ -109,11 +109,11 @@ pub fn access_revoked(revoked: &AccessRevoked, now_us: u64, paint: Paint) -> Str
 /// `platform people show`.
 pub fn person_record(record: &PersonRecord) -> String {
     let person = &record.person;
-    let when = |at_us: Option<u64>| at_us.map_or_else(|| "none".to_owned(), moment);
+    let when = |at_us: Option<u64>| at_us.map_or_else(|| "none".to_owned(), utc_timestamp);
     let outside = gpu_hours(record.off_platform_gpu_us);
     let friction = record.friction.iter().map(|event| {
         let what = plain(&format!("{}: {}", event.command, event.cause));
-        format!("{}  {what}\n", moment(event.at_us))
+        format!("{}  {what}\n", utc_timestamp(event.at_us))
     });
     pairs(&[
         ("user", person.user.clone()),
@@ -123,7 +123,7 @@ pub fn person_record(record: &PersonRecord) -> String {
         ("groups", plain(&person.groups.join(", "))),
         ("OS users", plain(&person.os_users.join(" "))),
         ("source", person.sources.join(", ")),
-        ("counted as engineer", stays(person)),
+        ("counted as engineer", active_periods(person)),
         ("first login", when(record.first_login_us)),
         ("first deployment", when(record.first_deployment_us)),
         ("last use", when(record.last_use_us)),
@@ -139,8 +139,8 @@ pub fn person_record(record: &PersonRecord) -> String {
 pub fn people_imported(imported: &PeopleImported, rows: usize) -> String {
     let names = |users: &[String]| match users.len() {
         0 => String::new(),
-        count @ ..=MOST_NAMED => format!("{count}: {}", users.join(", ")),
-        count => format!("{count}: {}, ...", users[..MOST_NAMED].join(", ")),
+        count @ ..=MAX_NAMES => format!("{count}: {}", users.join(", ")),
+        count => format!("{count}: {}, ...", users[..MAX_NAMES].join(", ")),
     };
     let changes = pairs(&[
         ("in the file", rows.to_string()),
@@ -148,11 +148,11 @@ pub fn people_imported(imported: &PeopleImported, rows: usize) -> String {
         ("changed", names(&imported.changed)),
         ("left", names(&imported.left)),
     ]);
-    let is_same = [&imported.added, &imported.changed, &imported.left]
+    let is_unchanged = [&imported.added, &imported.changed, &imported.left]
         .iter()
         .all(|users| users.is_empty());
     let effect = match imported {
-        _ if is_same => "the directory has all of this already",
+        _ if is_unchanged => "the directory has all of this already",
         PeopleImported { dry_run: true, .. } => "dry run: nothing was changed",
         PeopleImported { first: true, .. } => "this first import counts for past weeks too",
         _ => "this counts from now on; past weeks stay as they were",

@@ -101,7 +101,7 @@ pub fn waiting_for_pools() -> RunView {
 }
 
 /// It runs in the second of its two pools.
-pub fn fallen_back() -> RunView {
+pub fn in_fallback_pool() -> RunView {
     let mut run = run();
     run.attempts[0].pool = Some("t4".to_owned());
     RunView {
@@ -521,8 +521,8 @@ pub fn planned() -> SubmitResponse {
     }
 }
 
-pub fn outlook() -> Outlook {
-    Outlook {
+pub fn start_estimate() -> StartEstimate {
+    StartEstimate {
         position: Some(Position {
             ahead: 1,
             waiting: 4,
@@ -531,7 +531,7 @@ pub fn outlook() -> Outlook {
             why: Some("ads goes first: ads holds 1, and nlp holds 2".to_owned()),
         }),
         holders: vec![
-            Holder {
+            BlockingRun {
                 run: "run-9".to_owned(),
                 tenant: "vision".to_owned(),
                 held_milli: 1_000,
@@ -539,7 +539,7 @@ pub fn outlook() -> Outlook {
                 until_us: None,
                 limit_us: None,
             },
-            Holder {
+            BlockingRun {
                 run: "run-12".to_owned(),
                 tenant: "vision".to_owned(),
                 held_milli: 4_000,
@@ -547,7 +547,7 @@ pub fn outlook() -> Outlook {
                 until_us: Some(NOW_US + 5_400_000_000),
                 limit_us: None,
             },
-            Holder {
+            BlockingRun {
                 run: "run-14".to_owned(),
                 tenant: "nlp".to_owned(),
                 held_milli: 500,
@@ -555,7 +555,7 @@ pub fn outlook() -> Outlook {
                 until_us: None,
                 limit_us: Some(7_200_000_000),
             },
-            Holder {
+            BlockingRun {
                 run: "run-13".to_owned(),
                 tenant: "ads".to_owned(),
                 held_milli: 2_000,
@@ -565,11 +565,11 @@ pub fn outlook() -> Outlook {
             },
         ],
         more_holders: 7,
-        gives_way: Some(GivesWay {
+        gives_way: Some(PlannedPreemption {
             runs: vec!["run-13".to_owned()],
             at_us: NOW_US + 20_000_000,
         }),
-        start: Some(Estimate {
+        start: Some(StartInterval {
             earliest_us: NOW_US + 1_200_000_000,
             latest_us: NOW_US + 5_400_000_000,
         }),

@@ -21,7 +21,7 @@ const PLAIN: Paint = Paint {
 };
 
 #[test]
-fn tables_of_runs() {
+fn renders_run_views() {
     let list = RunList {
         runs: vec![waiting(), run()],
         arrays: Vec::new(),
@@ -43,7 +43,7 @@ fn tables_of_runs() {
         )
     );
     let elsewhere = RunList {
-        runs: vec![waiting_for_pools(), fallen_back()],
+        runs: vec![waiting_for_pools(), in_fallback_pool()],
         arrays: Vec::new(),
         next: None,
         notice: None,
@@ -51,7 +51,7 @@ fn tables_of_runs() {
     insta::assert_snapshot!("runs_list_in_pools", crate::runs(&elsewhere, NOW_US, PLAIN));
     insta::assert_snapshot!(
         "runs_show_in_a_later_pool",
-        crate::run(Some(&fallen_back()), None, NOW_US, PLAIN)
+        crate::run(Some(&in_fallback_pool()), None, NOW_US, PLAIN)
     );
     insta::assert_snapshot!(
         "runs_list_colour",
@@ -98,7 +98,7 @@ fn tables_of_runs() {
     };
     insta::assert_snapshot!(
         "runs_list_where",
-        crate::found(
+        crate::search_results(
             &[tracked(), other],
             &["metrics.loss".to_owned()],
             NOW_US,
@@ -120,7 +120,7 @@ fn tables_of_runs() {
         summary: "no node has 2 free A100-80G".to_owned(),
         reasons: vec!["3 of 4 nodes: model mismatch".to_owned()],
         queue_ahead: 2,
-        outlook: Some(outlook()),
+        outlook: Some(start_estimate()),
         hint: Some("see who holds them: platform runs list --state running".to_owned()),
     };
     insta::assert_snapshot!(
@@ -128,7 +128,7 @@ fn tables_of_runs() {
         crate::explanation(&explanation, NOW_US, PLAIN)
     );
     let unknown = Explanation {
-        outlook: Some(Outlook::default()),
+        outlook: Some(StartEstimate::default()),
         ..explanation
     };
     insta::assert_snapshot!(
@@ -138,7 +138,7 @@ fn tables_of_runs() {
 }
 
 #[test]
-fn tables_of_the_platform() {
+fn renders_cluster_cost_and_model_views() {
     insta::assert_snapshot!(
         "nodes_list",
         crate::nodes(
@@ -292,7 +292,7 @@ fn tables_of_the_platform() {
 }
 
 #[test]
-fn real_devices_are_shown_with_the_ids_by_which_their_driver_knows_them() {
+fn shows_uuids_of_real_devices() {
     let mut node = node();
     for device in &mut node.devices {
         device.simulated = false;
@@ -303,7 +303,7 @@ fn real_devices_are_shown_with_the_ids_by_which_their_driver_knows_them() {
 }
 
 #[test]
-fn the_plan_before_and_the_summary_after() {
+fn renders_plan_and_summary() {
     let upload = Upload {
         files: 3,
         folder_bytes: 12_345,
@@ -312,7 +312,7 @@ fn the_plan_before_and_the_summary_after() {
     };
     insta::assert_snapshot!("plan_waiting", plan::plan(&planned(), Some(&upload), PLAIN));
     let looked_ahead = SubmitResponse {
-        outlook: Some(outlook()),
+        outlook: Some(start_estimate()),
         ..planned()
     };
     insta::assert_snapshot!(
@@ -375,7 +375,7 @@ fn the_plan_before_and_the_summary_after() {
 }
 
 #[test]
-fn an_array_is_one_line_and_its_runs_say_what_sets_them_apart() {
+fn renders_arrays_and_element_parameters() {
     let list = RunList {
         runs: vec![run(), element()],
         arrays: vec![array()],

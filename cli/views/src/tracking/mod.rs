@@ -5,4 +5,4 @@ pub mod registry;
 mod search;
 
 pub use models::*;
-pub use search::{fields_in, found};
+pub use search::{fields_in, search_results};

@@ -55,26 +55,26 @@ pub fn model(model: &ModelView, now_us: u64, paint: Paint) -> String {
         .rev()
         .map(|version| {
             let size: u64 = version.files.iter().map(|file| file.size_bytes).sum();
-            let told = |told: String| match model.contents_hidden {
+            let visible = |visible: String| match model.contents_hidden {
                 true => "-".to_owned(),
-                false => told,
+                false => visible,
             };
             vec![
                 version.version.to_string(),
                 plain(&version.framework),
                 version.run.clone(),
-                told(version.files.len().to_string()),
-                told(bytes(size)),
+                visible(version.files.len().to_string()),
+                visible(bytes(size)),
                 ago(version.created_us, now_us),
             ]
         })
         .collect();
-    let whose = match model.contents_hidden {
+    let visibility = match model.contents_hidden {
         true => ", which alone sees its files",
         false => "",
     };
     format!(
-        "model   {}\ntenant  {}{whose}\n\n{}",
+        "model   {}\ntenant  {}{visibility}\n\n{}",
         plain(&model.name),
         plain(&model.tenant),
         table(

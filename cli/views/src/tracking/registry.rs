@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// What is said of an import, before or after it.
 #[derive(Debug, Serialize)]
-pub struct Told {
+pub struct ImportSummary {
     /// Model.
     pub model: String,
     /// The version that it became; absent: nothing was registered.
@@ -38,7 +38,7 @@ pub struct Told {
 
 /// What differs between two versions of a model.
 #[derive(Debug, PartialEq, Serialize)]
-pub struct Differences {
+pub struct ModelDiff {
     /// Model.
     pub model: String,
     /// The two versions.
@@ -52,12 +52,16 @@ pub struct Differences {
 }
 
 /// `platform models import`.
-pub fn imported(told: &Told) -> String {
-    let files = count(told.files as u64, "file", "files");
-    let requirements: Vec<String> = told.requirements.iter().map(|line| plain(line)).collect();
-    let others: Vec<String> = told.others.iter().map(|other| plain(other)).collect();
-    let version = told.version.map(|version| format!(" version {version}"));
-    let unknown = match told.unknown_modules.as_slice() {
+pub fn imported(summary: &ImportSummary) -> String {
+    let files = count(summary.files as u64, "file", "files");
+    let requirements: Vec<String> = summary
+        .requirements
+        .iter()
+        .map(|line| plain(line))
+        .collect();
+    let others: Vec<String> = summary.others.iter().map(|other| plain(other)).collect();
+    let version = summary.version.map(|version| format!(" version {version}"));
+    let unknown = match summary.unknown_modules.as_slice() {
         [] => String::new(),
         modules => format!(
             "{}: put their code into the folder, or their packages into a requirements.txt there",
@@ -67,25 +71,25 @@ pub fn imported(told: &Told) -> String {
     pairs(&[
         (
             "model",
-            format!("{}{}", told.model, version.unwrap_or_default()),
+            format!("{}{}", summary.model, version.unwrap_or_default()),
         ),
         (
             "framework",
-            format!("{}: {}", plain(&told.framework), plain(&told.reason)),
+            format!("{}: {}", plain(&summary.framework), plain(&summary.reason)),
         ),
         (
             "class",
-            told.class.as_deref().map(plain).unwrap_or_default(),
+            summary.class.as_deref().map(plain).unwrap_or_default(),
         ),
         ("needs", requirements.join(", ")),
         ("not known", unknown),
-        ("size", format!("{}, {files}", bytes(told.size_bytes))),
+        ("size", format!("{}, {files}", bytes(summary.size_bytes))),
         ("also there", others.join("\n")),
     ])
 }
 
 /// `platform models diff`.
-pub fn differences(differences: &Differences, paint: Paint) -> String {
+pub fn differences(differences: &ModelDiff, paint: Paint) -> String {
     let [first, second] = differences.versions;
     if differences.fields.is_empty() && differences.files.is_empty() {
         return format!(
@@ -98,7 +102,7 @@ pub fn differences(differences: &Differences, paint: Paint) -> String {
     let fields = differences
         .fields
         .iter()
-        .map(|(name, values)| row(name, values.each_ref().map(shown)));
+        .map(|(name, values)| row(name, values.each_ref().map(format_value)));
     let files = differences.files.iter().map(|(path, sizes)| {
         let mut sizes = sizes.map(|size| size.map(bytes).unwrap_or_default());
         if sizes[0] == sizes[1] {
@@ -111,7 +115,7 @@ pub fn differences(differences: &Differences, paint: Paint) -> String {
     side_by_side(&["", &headings[0], &headings[1]], rows, paint)
 }
 
-fn shown(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => plain(text),

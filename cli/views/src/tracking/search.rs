@@ -1,6 +1,6 @@
 //! Runs with what they have recorded as columns: searches, and comparisons of many.
 
-use crate::is_own_metric;
+use crate::is_user_metric;
 use cli_output::Paint;
 use cli_output::amounts::{ago, metric};
 use cli_output::tables::{plain, table_of_values};
@@ -8,28 +8,41 @@ use platform_proto::http::TrackedRun;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Columns that nobody has asked for.
-const MOST_OTHERS: usize = 6;
+const MAX_EXTRA_COLUMNS: usize = 6;
 
 /// `platform runs list --where`, and `runs compare` of many. `asked` are fields as `metrics.loss` or `params.lr`, which come
 /// first; then parameters that differ, and metrics.
-pub fn found(runs: &[TrackedRun], asked: &[String], now_us: u64, paint: Paint) -> String {
+pub fn search_results(
+    runs: &[TrackedRun],
+    requested: &[String],
+    now_us: u64,
+    paint: Paint,
+) -> String {
     if runs.is_empty() {
         return "no run fits; see which metrics and parameters a run has with: platform runs show RUN\n".to_owned();
     }
     let mut fields: Vec<String> = Vec::new();
     let known: BTreeSet<String> = runs.iter().flat_map(fields_of).collect();
-    fields.extend(asked.iter().filter(|field| known.contains(*field)).cloned());
+    fields.extend(
+        requested
+            .iter()
+            .filter(|field| known.contains(*field))
+            .cloned(),
+    );
     let others = known
         .iter()
-        .filter(|field| !asked.contains(field) && differs(runs, field));
+        .filter(|field| !requested.contains(field) && differs(runs, field));
     // Parameters say what was tried, and metrics what came of it.
     let (params, metrics): (Vec<&String>, Vec<&String>) =
         others.partition(|field| field.starts_with("params."));
-    let others = params.into_iter().take(MOST_OTHERS / 2).chain(metrics);
-    fields.extend(others.take(MOST_OTHERS).cloned());
+    let others = params
+        .into_iter()
+        .take(MAX_EXTRA_COLUMNS / 2)
+        .chain(metrics);
+    fields.extend(others.take(MAX_EXTRA_COLUMNS).cloned());
 
     let mut heading = vec!["run", "name", "state"];
-    heading.extend(fields.iter().map(|field| short(field)));
+    heading.extend(fields.iter().map(|field| short_name(field)));
     heading.push("started");
     let rows = runs.iter().map(|run| {
         let state = match run.status.as_str() {
@@ -48,13 +61,13 @@ pub fn found(runs: &[TrackedRun], asked: &[String], now_us: u64, paint: Paint) -
 }
 
 fn fields_of(run: &TrackedRun) -> impl Iterator<Item = String> {
-    let metrics = run.metrics.keys().filter(|key| is_own_metric(key));
+    let metrics = run.metrics.keys().filter(|key| is_user_metric(key));
     let metrics = metrics.map(|key| format!("metrics.{key}"));
     let params = run.params.keys().map(|key| format!("params.{key}"));
     metrics.chain(params)
 }
 
-fn short(field: &str) -> &str {
+fn short_name(field: &str) -> &str {
     field.split_once('.').map_or(field, |(_, name)| name)
 }
 
@@ -89,12 +102,14 @@ pub fn fields_in(texts: &[Option<&str>]) -> Vec<String> {
                 let name = match rest.chars().next() {
                     Some(quote @ ('`' | '"')) => rest[1..].split(quote).next(),
                     _ => rest
-                        .split(|letter: char| letter.is_whitespace() || ",=<>!".contains(letter))
+                        .split(|character: char| {
+                            character.is_whitespace() || ",=<>!".contains(character)
+                        })
                         .next(),
                 };
-                let place = fields.len();
+                let position = fields.len();
                 let field = format!("{group}{}", name.unwrap_or_default());
-                fields.entry(field).or_insert(place);
+                fields.entry(field).or_insert(position);
             }
         }
     }
@@ -109,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found_in_filters_and_orders() {
+    fn extracts_fields_from_filter_and_sort_expressions() {
         let texts = [
             Some("metrics.`val loss`<0.3 and params.lr = '1' and tags.a = 'b'"),
             Some("metrics.acc desc,params.lr"),

@@ -6,8 +6,8 @@
 //!
 //! Deliberately lacks the order in which runs are looked at: that is the scheduler's.
 
-use super::dimension::Meter;
-use super::tenant::{Quota, Tenant, tenant_and_above};
+use super::dimension::QuotaDimension;
+use super::tenant::{Quota, Tenant, tenant_and_ancestors};
 use super::tree::TenantTree;
 use platform_spec::TenantName;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub type Tenants = TenantTree;
 
 /// Where one more grant would put a tenant there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub enum QuotaStatus {
     /// Within a guarantee, or nobody has one in this pool.
     Guaranteed,
     /// Above its own guarantee by so many thousandths.
@@ -39,105 +39,108 @@ pub enum Standing {
 }
 
 /// A tenant's line in a pool.
-pub fn line<'a, 'm>(
+pub fn quota_of<'a, 'm>(
     tenants: &'a Tenants,
     tenant: &TenantName,
-    meter: impl Into<Meter<'m>>,
+    dimension: impl Into<QuotaDimension<'m>>,
 ) -> Option<&'a Quota> {
-    tenants.get(tenant)?.line(meter.into())
+    tenants.get(tenant)?.quota(dimension.into())
 }
 
 /// Whether anybody has a line in this pool. Where nobody has, everything is there for everybody.
-pub fn is_metered<'m>(tenants: &Tenants, meter: impl Into<Meter<'m>>) -> bool {
-    tenants.is_metered(meter)
+pub fn has_quotas<'m>(tenants: &Tenants, dimension: impl Into<QuotaDimension<'m>>) -> bool {
+    tenants.has_quotas(dimension)
 }
 
 /// The nearest line at or above a tenant, and whose it is.
-pub fn nearest_line<'a, 'm>(
+pub fn nearest_quota<'a, 'm>(
     tenants: &'a Tenants,
     tenant: &TenantName,
-    meter: impl Into<Meter<'m>>,
+    dimension: impl Into<QuotaDimension<'m>>,
 ) -> Option<(&'a Tenant, &'a Quota)> {
-    let meter = meter.into();
-    tenant_and_above(tenants, tenant).find_map(|above| Some((above, above.line(meter)?)))
+    let dimension = dimension.into();
+    tenant_and_ancestors(tenants, tenant).find_map(|above| Some((above, above.quota(dimension)?)))
 }
 
 /// What a line guarantees to those who have no line of their own below it (its owner's own runs
 /// too), and what they hold: the rest is guaranteed to the lines below.
-fn rest_of_line(
+fn unassigned_quota(
     tenants: &Tenants,
-    meter: Meter<'_>,
+    dimension: QuotaDimension<'_>,
     owner: &TenantName,
-    line: &Quota,
+    entry: &Quota,
     used_milli: &impl Fn(&TenantName) -> u64,
 ) -> (u64, u64) {
     let (mut guaranteed_below, mut used_below) = (0_u64, 0_u64);
     // Most lines are a team's, with nobody below. The tree has no circle, for none is let in.
-    let mut branches: Vec<&Tenant> = tenants.below(Some(owner)).collect();
-    while let Some(below) = branches.pop() {
-        match below.line(meter) {
+    let mut branches: Vec<&Tenant> = tenants.children(Some(owner)).collect();
+    while let Some(child) = branches.pop() {
+        match child.quota(dimension) {
             Some(lower) => {
                 guaranteed_below = guaranteed_below.saturating_add(lower.quota_milli);
-                used_below = used_below.saturating_add(used_milli(&below.name));
+                used_below = used_below.saturating_add(used_milli(&child.name));
             }
-            None => branches.extend(tenants.below(Some(&below.name))),
+            None => branches.extend(tenants.children(Some(&child.name))),
         }
     }
     (
-        line.quota_milli.saturating_sub(guaranteed_below),
+        entry.quota_milli.saturating_sub(guaranteed_below),
         used_milli(owner).saturating_sub(used_below),
     )
 }
 
 /// Where `asked_milli` more would put a tenant.
-pub fn standing<'m>(
+pub fn quota_status<'m>(
     tenants: &Tenants,
-    meter: impl Into<Meter<'m>>,
+    dimension: impl Into<QuotaDimension<'m>>,
     tenant: &TenantName,
-    asked_milli: u64,
+    requested_milli: u64,
     used_milli: impl Fn(&TenantName) -> u64,
-) -> Standing {
-    let meter = meter.into();
+) -> QuotaStatus {
+    let dimension = dimension.into();
     let mut borrowed: Option<u64> = None;
     let mut within: Option<TenantName> = None;
-    for above in tenant_and_above(tenants, tenant) {
-        let Some(line) = above.line(meter) else {
+    for ancestor in tenant_and_ancestors(tenants, tenant) {
+        let Some(entry) = ancestor.quota(dimension) else {
             continue;
         };
-        let used = used_milli(&above.name);
-        let then = used.saturating_add(asked_milli);
-        if let Some(limit_milli) = line.limit_milli
-            && then > limit_milli
-            && asked_milli > 0
+        let used = used_milli(&ancestor.name);
+        let used_after = used.saturating_add(requested_milli);
+        if let Some(limit_milli) = entry.limit_milli
+            && used_after > limit_milli
+            && requested_milli > 0
         {
-            return Standing::OverLimit {
-                tenant: above.name.clone(),
+            return QuotaStatus::OverLimit {
+                tenant: ancestor.name.clone(),
                 used_milli: used,
                 limit_milli,
             };
         }
-        let over = then.saturating_sub(line.quota_milli).min(asked_milli);
+        let over = used_after
+            .saturating_sub(entry.quota_milli)
+            .min(requested_milli);
         let own = borrowed.is_none();
         let milli = *borrowed.get_or_insert_with(|| {
-            let (rest, used_of_rest) = rest_of_line(tenants, meter, &above.name, line, &used_milli);
+            let (rest, used_of_rest) =
+                unassigned_quota(tenants, dimension, &ancestor.name, entry, &used_milli);
             used_of_rest
-                .saturating_add(asked_milli)
+                .saturating_add(requested_milli)
                 .saturating_sub(rest)
-                .min(asked_milli)
+                .min(requested_milli)
                 .max(over)
         });
         // The line itself may still cover what it guarantees to others below it.
         let covers = over == 0 && (!own || milli > 0);
         if milli > 0 && covers && within.is_none() {
-            within = Some(above.name.clone());
+            within = Some(ancestor.name.clone());
         }
     }
     match borrowed {
-        Some(0) => Standing::Guaranteed,
-        Some(milli) => Standing::Borrows { milli, within },
-        None if asked_milli == 0 || !is_metered(tenants, meter) => Standing::Guaranteed,
-        None => Standing::Borrows {
-            milli: asked_milli,
+        Some(0) => QuotaStatus::Guaranteed,
+        Some(milli) => QuotaStatus::Borrows { milli, within },
+        None if requested_milli == 0 || !has_quotas(tenants, dimension) => QuotaStatus::Guaranteed,
+        None => QuotaStatus::Borrows {
+            milli: requested_milli,
             within: None,
         },
     }
@@ -145,41 +148,41 @@ pub fn standing<'m>(
 
 /// Idle quota that is kept from a tenant because its owners do not lend it, in thousandths. An owner
 /// above the tenant keeps nothing from it.
-pub fn kept_from_milli<'m>(
+pub fn withheld_milli<'m>(
     tenants: &Tenants,
-    meter: impl Into<Meter<'m>>,
+    dimension: impl Into<QuotaDimension<'m>>,
     tenant: &TenantName,
     used_milli: impl Fn(&TenantName) -> u64,
 ) -> u64 {
-    let meter = meter.into();
-    if !tenants.keeps_anything(meter) {
+    let dimension = dimension.into();
+    if !tenants.has_lend_limits(dimension) {
         return 0;
     }
-    let above: Vec<&TenantName> = tenant_and_above(tenants, tenant)
+    let above: Vec<&TenantName> = tenant_and_ancestors(tenants, tenant)
         .map(|above| &above.name)
         .collect();
-    kept_below(tenants, None, meter, &above, &used_milli)
+    reserved_below(tenants, None, dimension, &above, &used_milli)
 }
 
 /// What the branches under `parent` keep: of a branch its own line or its branches' sum, whichever
 /// is more, for what a tenant keeps lies within what the one above it keeps.
-fn kept_below(
+fn reserved_below(
     tenants: &Tenants,
     parent: Option<&TenantName>,
-    meter: Meter<'_>,
+    dimension: QuotaDimension<'_>,
     above: &[&TenantName],
     used_milli: &impl Fn(&TenantName) -> u64,
 ) -> u64 {
     tenants
-        .below(parent)
+        .children(parent)
         .map(|branch| {
-            let inner = kept_below(tenants, Some(&branch.name), meter, above, used_milli);
+            let inner = reserved_below(tenants, Some(&branch.name), dimension, above, used_milli);
             if above.contains(&&branch.name) {
                 return inner;
             }
             let own = branch
-                .line(meter)
-                .map_or(0, |line| line.kept_milli(used_milli(&branch.name)));
+                .quota(dimension)
+                .map_or(0, |entry| entry.reserved_milli(used_milli(&branch.name)));
             own.max(inner)
         })
         .sum()
@@ -193,49 +196,50 @@ fn kept_below(
 /// line where they meet guarantees to such.
 pub fn may_reclaim<'m>(
     tenants: &Tenants,
-    meter: impl Into<Meter<'m>>,
+    dimension: impl Into<QuotaDimension<'m>>,
     owner: &TenantName,
-    asked_milli: u64,
+    requested_milli: u64,
     borrower: &TenantName,
-    wanted_milli: impl Fn(&TenantName) -> u64,
-    staying_milli: impl Fn(&TenantName) -> u64,
+    demand_milli: impl Fn(&TenantName) -> u64,
+    retained_milli: impl Fn(&TenantName) -> u64,
 ) -> bool {
-    let meter = meter.into();
-    let above_borrower: Vec<&TenantName> = tenant_and_above(tenants, borrower)
+    let dimension = dimension.into();
+    let borrower_path: Vec<&TenantName> = tenant_and_ancestors(tenants, borrower)
         .map(|tenant| &tenant.name)
         .collect();
-    let above_owner: Vec<&TenantName> = tenant_and_above(tenants, owner)
+    let owner_path: Vec<&TenantName> = tenant_and_ancestors(tenants, owner)
         .map(|tenant| &tenant.name)
         .collect();
-    let owned = lines_until(tenants, meter, &above_owner, &above_borrower);
-    let borrowed = lines_until(tenants, meter, &above_borrower, &above_owner);
-    let meets = above_borrower
+    let owned = branch_quotas(tenants, dimension, &owner_path, &borrower_path);
+    let borrowed = branch_quotas(tenants, dimension, &borrower_path, &owner_path);
+    let common_quota = borrower_path
         .iter()
-        .find(|name| above_owner.contains(name))
-        .and_then(|name| nearest_line(tenants, name, meter));
+        .find(|name| owner_path.contains(name))
+        .and_then(|name| nearest_quota(tenants, name, dimension));
     let is_above_rest = || {
-        meets.is_none_or(|(at, line)| {
-            let (rest, used_of_rest) = rest_of_line(tenants, meter, &at.name, line, &staying_milli);
+        common_quota.is_none_or(|(at, entry)| {
+            let (rest, used_of_rest) =
+                unassigned_quota(tenants, dimension, &at.name, entry, &retained_milli);
             used_of_rest > rest
         })
     };
     !owned.is_empty()
         && owned
             .iter()
-            .all(|(name, quota)| wanted_milli(name).saturating_add(asked_milli) <= *quota)
+            .all(|(name, quota)| demand_milli(name).saturating_add(requested_milli) <= *quota)
         && borrowed
             .iter()
-            .all(|(name, quota)| staying_milli(name) > *quota)
+            .all(|(name, quota)| retained_milli(name) > *quota)
         && (!borrowed.is_empty() || is_above_rest())
 }
 
 /// What a run that would borrow may take from another tenant, in thousandths; `None`: no run at all.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Spare {
+pub struct Surplus {
     /// What the other borrows, by every line of its branch.
     pub borrowed_milli: Option<u64>,
     /// Of that, what it has above its part of what is lent.
-    pub above_part_milli: Option<u64>,
+    pub above_share_milli: Option<u64>,
 }
 
 /// What `borrower` can spare for a run that would borrow `asked_milli`.
@@ -243,168 +247,190 @@ pub struct Spare {
 /// What is lent is shared by weight. The two branches are compared where they part: by what each uses above its quota
 /// beside its weight, the taker's with what it asks must not pass the borrower's without what it gives. So nothing is ever
 /// taken back the same way. This is the rule `LessThanOrEqualToFinalShare` of Kueue's fair sharing.
-pub fn spare<'m>(
+pub fn surplus<'m>(
     tenants: &Tenants,
-    meter: impl Into<Meter<'m>>,
-    (taker, asked_milli): (&TenantName, u64),
+    dimension: impl Into<QuotaDimension<'m>>,
+    (preemptor, requested_milli): (&TenantName, u64),
     borrower: &TenantName,
-    wanted_milli: impl Fn(&TenantName) -> u64,
-    staying_milli: impl Fn(&TenantName) -> u64,
-) -> Spare {
-    let meter = meter.into();
-    let above = |name| -> Vec<&Tenant> { tenant_and_above(tenants, name).collect() };
-    let (above_taker, above_borrower) = (above(taker), above(borrower));
+    demand_milli: impl Fn(&TenantName) -> u64,
+    retained_milli: impl Fn(&TenantName) -> u64,
+) -> Surplus {
+    let dimension = dimension.into();
+    let above = |name| -> Vec<&Tenant> { tenant_and_ancestors(tenants, name).collect() };
+    let (preemptor_path, borrower_path) = (above(preemptor), above(borrower));
     let part = |branch: &[&Tenant], other: &[&Tenant]| {
         let apart = |tenant: &&&Tenant| !other.iter().any(|other| other.name == tenant.name);
         branch.iter().take_while(apart).count()
     };
-    let taking = &above_taker[..part(&above_taker, &above_borrower)];
-    let giving = &above_borrower[..part(&above_borrower, &above_taker)];
-    let (Some(takes), Some(gives), true) =
-        (taking.last(), giving.last(), is_metered(tenants, meter))
-    else {
-        return Spare::default();
+    let preemptor_branch = &preemptor_path[..part(&preemptor_path, &borrower_path)];
+    let victim_branch = &borrower_path[..part(&borrower_path, &preemptor_path)];
+    let (Some(preemptor_root), Some(victim_root), true) = (
+        preemptor_branch.last(),
+        victim_branch.last(),
+        has_quotas(tenants, dimension),
+    ) else {
+        return Surplus::default();
     };
-    let above_lines = giving.iter().filter_map(|tenant| {
-        let quota_milli = tenant.line(meter)?.quota_milli;
-        Some(staying_milli(&tenant.name).checked_sub(quota_milli))
+    let excesses = victim_branch.iter().filter_map(|tenant| {
+        let quota_milli = tenant.quota(dimension)?.quota_milli;
+        Some(retained_milli(&tenant.name).checked_sub(quota_milli))
     });
-    let borrowed_milli = above_lines.min().unwrap_or_else(|| {
-        nearest_line(tenants, borrower, meter).map_or(Some(u64::MAX), |(at, line)| {
-            let (rest, used) = rest_of_line(tenants, meter, &at.name, line, &staying_milli);
+    let borrowed_milli = excesses.min().unwrap_or_else(|| {
+        nearest_quota(tenants, borrower, dimension).map_or(Some(u64::MAX), |(at, entry)| {
+            let (rest, used) =
+                unassigned_quota(tenants, dimension, &at.name, entry, &retained_milli);
             used.checked_sub(rest)
         })
     });
-    let wanted_milli = wanted_milli(&takes.name).saturating_add(asked_milli);
-    let taken_milli = u128::from(lent_milli(tenants, meter, takes, wanted_milli));
-    let part_milli = (taken_milli * u128::from(gives.weight)).div_ceil(takes.weight.max(1).into());
-    let above_part_milli = match u64::try_from(part_milli).unwrap_or(u64::MAX) {
+    let demand_milli = demand_milli(&preemptor_root.name).saturating_add(requested_milli);
+    let taken_milli = u128::from(excess_milli(
+        tenants,
+        dimension,
+        preemptor_root,
+        demand_milli,
+    ));
+    let share_milli = (taken_milli * u128::from(victim_root.weight))
+        .div_ceil(preemptor_root.weight.max(1).into());
+    let above_share_milli = match u64::try_from(share_milli).unwrap_or(u64::MAX) {
         0 => Some(u64::MAX),
-        part_milli => {
-            lent_milli(tenants, meter, gives, staying_milli(&gives.name)).checked_sub(part_milli)
-        }
+        share_milli => excess_milli(
+            tenants,
+            dimension,
+            victim_root,
+            retained_milli(&victim_root.name),
+        )
+        .checked_sub(share_milli),
     };
-    Spare {
+    Surplus {
         borrowed_milli,
-        above_part_milli: above_part_milli.min(borrowed_milli),
+        above_share_milli: above_share_milli.min(borrowed_milli),
     }
 }
 
 /// Of each tenant's branches (of none: of those at the top) the one that has most of what is lent beside
 /// its weight, and so much. It tells at once that a taker has its part, which is the rule on a busy pool.
-pub struct MostLent<'a>(BTreeMap<Option<&'a TenantName>, (u64, u32)>);
+pub struct MaxBorrowed<'a>(BTreeMap<Option<&'a TenantName>, (u64, u32)>);
 
-impl<'a> MostLent<'a> {
+impl<'a> MaxBorrowed<'a> {
     /// By what each tenant and all below it use.
-    pub fn of<'m>(
+    pub fn new<'m>(
         tenants: &'a Tenants,
-        meter: impl Into<Meter<'m>>,
+        dimension: impl Into<QuotaDimension<'m>>,
         used_milli: impl Fn(&TenantName) -> u64,
     ) -> Self {
-        let meter = meter.into();
-        let mut most: BTreeMap<Option<&TenantName>, (u64, u32)> = BTreeMap::new();
-        if is_metered(tenants, meter) {
+        let dimension = dimension.into();
+        let mut max: BTreeMap<Option<&TenantName>, (u64, u32)> = BTreeMap::new();
+        if has_quotas(tenants, dimension) {
             for tenant in tenants.values() {
-                let lent = lent_milli(tenants, meter, tenant, used_milli(&tenant.name));
-                let (most, weight) = most.entry(tenant.parent.as_ref()).or_insert((0, 1));
-                if is_less((*most, *weight), (lent, tenant.weight)) {
-                    (*most, *weight) = (lent, tenant.weight);
+                let excess = excess_milli(tenants, dimension, tenant, used_milli(&tenant.name));
+                let (max, weight) = max.entry(tenant.parent.as_ref()).or_insert((0, 1));
+                if has_lower_share((*max, *weight), (excess, tenant.weight)) {
+                    (*max, *weight) = (excess, tenant.weight);
                 }
             }
         }
-        Self(most)
+        Self(max)
     }
 
     /// Whether anybody could have something above its part to [`spare`]; `false` is certain.
-    pub fn leaves_a_part<'m>(
+    pub fn may_have_surplus<'m>(
         &self,
         tenants: &Tenants,
-        meter: impl Into<Meter<'m>>,
-        taker: &TenantName,
-        asked_milli: u64,
+        dimension: impl Into<QuotaDimension<'m>>,
+        preemptor: &TenantName,
+        requested_milli: u64,
         used_milli: impl Fn(&TenantName) -> u64,
     ) -> bool {
-        let meter = meter.into();
-        tenant_and_above(tenants, taker).any(|branch| {
-            let used = used_milli(&branch.name).saturating_add(asked_milli);
-            let takes = (lent_milli(tenants, meter, branch, used), branch.weight);
-            let most = self.0.get(&branch.parent.as_ref());
-            most.is_some_and(|most| is_less(takes, *most))
+        let dimension = dimension.into();
+        tenant_and_ancestors(tenants, preemptor).any(|branch| {
+            let used = used_milli(&branch.name).saturating_add(requested_milli);
+            let share = (
+                excess_milli(tenants, dimension, branch, used),
+                branch.weight,
+            );
+            let max = self.0.get(&branch.parent.as_ref());
+            max.is_some_and(|max| has_lower_share(share, *max))
         })
     }
 }
 
 /// Whether an amount is less beside its weight than another beside its own.
-fn is_less((amount, weight): (u64, u32), (other, other_weight): (u64, u32)) -> bool {
+fn has_lower_share((amount, weight): (u64, u32), (other, other_weight): (u64, u32)) -> bool {
     u128::from(amount) * u128::from(other_weight) < u128::from(other) * u128::from(weight)
 }
 
 /// What a branch that uses so much has of what is lent.
-fn lent_milli(tenants: &Tenants, meter: Meter<'_>, branch: &Tenant, used_milli: u64) -> u64 {
-    used_milli.saturating_sub(guaranteed_milli(tenants, meter, branch))
+fn excess_milli(
+    tenants: &Tenants,
+    dimension: QuotaDimension<'_>,
+    branch: &Tenant,
+    used_milli: u64,
+) -> u64 {
+    used_milli.saturating_sub(guaranteed_milli(tenants, dimension, branch))
 }
 
 /// What is guaranteed to a branch: its line's quota, or those below it.
-fn guaranteed_milli(tenants: &Tenants, meter: Meter<'_>, branch: &Tenant) -> u64 {
-    branch.line(meter).map_or_else(
+fn guaranteed_milli(tenants: &Tenants, dimension: QuotaDimension<'_>, branch: &Tenant) -> u64 {
+    branch.quota(dimension).map_or_else(
         || {
-            let below = tenants.below(Some(&branch.name));
-            below
-                .map(|below| guaranteed_milli(tenants, meter, below))
+            let children = tenants.children(Some(&branch.name));
+            children
+                .map(|children| guaranteed_milli(tenants, dimension, children))
                 .sum()
         },
-        |line| line.quota_milli,
+        |entry| entry.quota_milli,
     )
 }
 
 /// Whether an owner that takes devices back by another meter is within its own on this one: its branch
 /// within its quotas up to where it meets the borrower's. One without a line has what the line where
 /// they meet leaves; where the borrower has none either they share that, and what one takes the other gives.
-pub fn is_within_beside<'m>(
+pub fn is_within_quota_after_reclaim<'m>(
     tenants: &Tenants,
-    meter: impl Into<Meter<'m>>,
+    dimension: impl Into<QuotaDimension<'m>>,
     owner: &TenantName,
-    asked_milli: u64,
+    requested_milli: u64,
     borrower: &TenantName,
-    wanted_milli: impl Fn(&TenantName) -> u64,
+    demand_milli: impl Fn(&TenantName) -> u64,
 ) -> bool {
-    let meter = meter.into();
+    let dimension = dimension.into();
     let names = |name| -> Vec<&TenantName> {
-        tenant_and_above(tenants, name)
+        tenant_and_ancestors(tenants, name)
             .map(|tenant| &tenant.name)
             .collect()
     };
-    let (above_owner, above_borrower) = (names(owner), names(borrower));
-    let owned = lines_until(tenants, meter, &above_owner, &above_borrower);
+    let (owner_path, borrower_path) = (names(owner), names(borrower));
+    let owned = branch_quotas(tenants, dimension, &owner_path, &borrower_path);
     if !owned.is_empty() {
         return owned
             .iter()
-            .all(|(name, quota)| wanted_milli(name).saturating_add(asked_milli) <= *quota);
+            .all(|(name, quota)| demand_milli(name).saturating_add(requested_milli) <= *quota);
     }
-    if lines_until(tenants, meter, &above_borrower, &above_owner).is_empty() {
+    if branch_quotas(tenants, dimension, &borrower_path, &owner_path).is_empty() {
         return true;
     }
-    above_owner
+    owner_path
         .iter()
-        .find(|name| above_borrower.contains(name))
-        .and_then(|name| nearest_line(tenants, name, meter))
-        .is_some_and(|(at, line)| {
-            let (rest, used_of_rest) = rest_of_line(tenants, meter, &at.name, line, &wanted_milli);
-            used_of_rest.saturating_add(asked_milli) <= rest
+        .find(|name| borrower_path.contains(name))
+        .and_then(|name| nearest_quota(tenants, name, dimension))
+        .is_some_and(|(at, entry)| {
+            let (rest, used_of_rest) =
+                unassigned_quota(tenants, dimension, &at.name, entry, &demand_milli);
+            used_of_rest.saturating_add(requested_milli) <= rest
         })
 }
 
 /// The quotas of a branch, from the bottom up to where it meets the other.
-fn lines_until<'a>(
+fn branch_quotas<'a>(
     tenants: &Tenants,
-    meter: Meter<'_>,
+    dimension: QuotaDimension<'_>,
     branch: &[&'a TenantName],
     other: &[&TenantName],
 ) -> Vec<(&'a TenantName, u64)> {
     branch
         .iter()
         .take_while(|name| !other.contains(name))
-        .filter_map(|name| Some((*name, line(tenants, name, meter)?.quota_milli)))
+        .filter_map(|name| Some((*name, quota_of(tenants, name, dimension)?.quota_milli)))
         .collect()
 }
 
@@ -425,17 +451,17 @@ mod tests {
     type Row = (&'static str, &'static str, u64, Option<u64>, Option<u64>);
 
     /// What tenants hold.
-    type Held = &'static [(&'static str, u64)];
+    type Usage = &'static [(&'static str, u64)];
     /// Owner, borrower, what is held, whether the owner may take, and why.
-    type Claim = (&'static str, &'static str, Held, bool, &'static str);
+    type ReclaimCase = (&'static str, &'static str, Usage, bool, &'static str);
 
     fn tree(rows: &[Row]) -> Tenants {
         rows.iter()
             .map(|(tenant, parent, quota_milli, limit_milli, lend_milli)| {
-                let mut made = Tenant::new(name(tenant), 0);
-                made.parent = (!parent.is_empty()).then(|| name(parent));
+                let mut node = Tenant::new(name(tenant), 0);
+                node.parent = (!parent.is_empty()).then(|| name(parent));
                 if *quota_milli > 0 || limit_milli.is_some() || lend_milli.is_some() {
-                    made.quotas.insert(
+                    node.quotas.insert(
                         pool(),
                         Quota {
                             quota_milli: *quota_milli,
@@ -444,7 +470,7 @@ mod tests {
                         },
                     );
                 }
-                made
+                node
             })
             .collect()
     }
@@ -468,14 +494,14 @@ mod tests {
     ];
 
     #[test]
-    fn a_grant_stands_within_its_line_or_borrows_first_within_the_line_above() {
+    fn borrows_from_parent_quota_before_other_branches() {
         let tenants = tree(COMPANY);
-        let table: &[(&str, Held, Standing)] = &[
-            ("nlp", &[], Standing::Guaranteed),
+        let table: &[(&str, Usage, QuotaStatus)] = &[
+            ("nlp", &[], QuotaStatus::Guaranteed),
             (
                 "nlp",
                 &[("nlp", 3_000), ("research", 3_000)],
-                Standing::Borrows {
+                QuotaStatus::Borrows {
                     milli: 1_000,
                     within: Some(name("research")),
                 },
@@ -483,7 +509,7 @@ mod tests {
             (
                 "nlp",
                 &[("nlp", 4_000), ("research", 7_000)],
-                Standing::Borrows {
+                QuotaStatus::Borrows {
                     milli: 2_000,
                     within: None,
                 },
@@ -491,7 +517,7 @@ mod tests {
             (
                 "ads",
                 &[("ads", 2_000), ("products", 11_000)],
-                Standing::OverLimit {
+                QuotaStatus::OverLimit {
                     tenant: name("products"),
                     used_milli: 11_000,
                     limit_milli: 12_000,
@@ -500,43 +526,43 @@ mod tests {
             (
                 "guests",
                 &[],
-                Standing::Borrows {
+                QuotaStatus::Borrows {
                     milli: 2_000,
                     within: None,
                 },
             ),
         ];
-        for (tenant, holds, expected) in table {
-            let found = standing(&tenants, &pool(), &name(tenant), 2_000, used(holds));
-            assert_eq!(found, *expected, "{tenant} with {holds:?}");
+        for (tenant, usage, expected) in table {
+            let status = quota_status(&tenants, &pool(), &name(tenant), 2_000, used(usage));
+            assert_eq!(status, *expected, "{tenant} with {usage:?}");
         }
     }
 
     #[test]
-    fn where_nobody_has_a_line_nobody_borrows() {
+    fn pool_without_quotas_has_no_borrowing() {
         let tenants = tree(&[("nlp", "", 0, None, None)]);
-        let found = standing(&tenants, &pool(), &name("nlp"), 2_000, |_| 90_000);
-        assert_eq!(found, Standing::Guaranteed);
+        let status = quota_status(&tenants, &pool(), &name("nlp"), 2_000, |_| 90_000);
+        assert_eq!(status, QuotaStatus::Guaranteed);
     }
 
     #[test]
-    fn a_run_without_devices_neither_borrows_nor_meets_a_limit() {
+    fn cpu_only_run_ignores_quota_and_limit() {
         let tenants = tree(&[("nlp", "", 1_000, Some(1_000), None)]);
         for tenant in ["nlp", "guests"] {
-            let found = standing(&tenants, &pool(), &name(tenant), 0, |_| 5_000);
-            assert_eq!(found, Standing::Guaranteed, "{tenant}");
+            let status = quota_status(&tenants, &pool(), &name(tenant), 0, |_| 5_000);
+            assert_eq!(status, QuotaStatus::Guaranteed, "{tenant}");
         }
     }
 
     #[test]
-    fn what_is_not_lent_is_kept_from_everybody_but_its_own_branch() {
+    fn lending_limit_applies_only_outside_own_branch() {
         let tenants = tree(&[
             ("research", "", 8_000, None, Some(2_000)),
             ("nlp", "research", 4_000, None, Some(0)),
             ("vision", "research", 4_000, None, None),
             ("guests", "", 0, None, None),
         ]);
-        let table: &[(&str, Held, u64)] = &[
+        let table: &[(&str, Usage, u64)] = &[
             ("guests", &[], 6_000),
             ("vision", &[], 4_000),
             ("nlp", &[], 0),
@@ -544,62 +570,62 @@ mod tests {
             // What is kept of the branch is at least what a tenant below keeps for itself.
             ("guests", &[("research", 4_000), ("vision", 4_000)], 4_000),
         ];
-        for (tenant, holds, expected) in table {
+        for (tenant, usage, expected) in table {
             assert_eq!(
-                kept_from_milli(&tenants, &pool(), &name(tenant), used(holds)),
+                withheld_milli(&tenants, &pool(), &name(tenant), used(usage)),
                 *expected,
-                "{tenant} with {holds:?}"
+                "{tenant} with {usage:?}"
             );
         }
     }
 
     #[test]
-    fn of_three_levels_that_lend_nothing_each_device_is_kept_once() {
+    fn nested_reservations_are_counted_once() {
         let tenants = tree(&[
             ("company", "", 0, None, None),
             ("research", "company", 8_000, None, Some(0)),
             ("nlp", "research", 4_000, None, Some(0)),
             ("guests", "", 0, None, None),
         ]);
-        let kept = kept_from_milli(&tenants, &pool(), &name("guests"), |_| 0);
-        assert_eq!(kept, 8_000);
+        let withheld = withheld_milli(&tenants, &pool(), &name("guests"), |_| 0);
+        assert_eq!(withheld, 8_000);
     }
 
     #[test]
-    fn who_has_no_line_below_one_has_only_what_it_leaves_the_lines_below() {
+    fn tenant_without_quota_gets_unassigned_parent_quota() {
         let tenants = tree(&[
             ("research", "", 8_000, None, None),
             ("nlp", "research", 6_000, None, None),
             ("vision", "research", 0, None, None),
         ]);
         for tenant in ["vision", "research"] {
-            let found = standing(&tenants, &pool(), &name(tenant), 3_000, |_| 0);
+            let status = quota_status(&tenants, &pool(), &name(tenant), 3_000, |_| 0);
             assert_eq!(
-                found,
-                Standing::Borrows {
+                status,
+                QuotaStatus::Borrows {
                     milli: 1_000,
                     within: Some(name("research")),
                 },
                 "{tenant}: 2 of the 8 are for those without a line"
             );
-            let holds: Held = match tenant {
+            let usage: Usage = match tenant {
                 "vision" => &[("vision", 3_000), ("research", 3_000)],
                 _ => &[("research", 3_000)],
             };
-            let asks = |milli| {
+            let can_reclaim = |milli| {
                 may_reclaim(
                     &tenants,
                     &pool(),
                     &name("nlp"),
                     milli,
                     &name(tenant),
-                    used(holds),
-                    used(holds),
+                    used(usage),
+                    used(usage),
                 )
             };
-            assert!(asks(6_000), "nlp takes its own from {tenant}");
-            assert!(!asks(6_001), "and no more");
-            let within: Held = match tenant {
+            assert!(can_reclaim(6_000), "nlp takes its own from {tenant}");
+            assert!(!can_reclaim(6_001), "and no more");
+            let within: Usage = match tenant {
                 "vision" => &[("vision", 2_000), ("research", 2_000)],
                 _ => &[("research", 2_000)],
             };
@@ -619,9 +645,9 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_takes_back_from_siblings_above_their_quota_then_from_other_branches_above_theirs() {
+    fn reclaims_only_from_branches_above_quota() {
         let tenants = tree(COMPANY);
-        let table: &[Claim] = &[
+        let table: &[ReclaimCase] = &[
             (
                 "nlp",
                 "vision",
@@ -691,7 +717,7 @@ mod tests {
                 "within a tenant priority decides",
             ),
         ];
-        for (owner, borrower, holds, expected, why) in table {
+        for (owner, borrower, usage, expected, reason) in table {
             assert_eq!(
                 may_reclaim(
                     &tenants,
@@ -699,11 +725,11 @@ mod tests {
                     &name(owner),
                     1_000,
                     &name(borrower),
-                    used(holds),
-                    used(holds)
+                    used(usage),
+                    used(usage)
                 ),
                 *expected,
-                "{owner} from {borrower}: {why}"
+                "{owner} from {borrower}: {reason}"
             );
         }
     }

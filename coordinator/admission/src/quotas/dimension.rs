@@ -1,21 +1,21 @@
 //! What a line of the quota tree is about: all devices of a pool, or those of one model in it. A granted
 //! device counts on both.
 
-use platform_spec::{PoolName, is_of_model};
+use platform_spec::{PoolName, matches_gpu_model};
 use std::fmt;
 
 /// All devices of a pool, or those of one model in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Meter<'a> {
+pub struct QuotaDimension<'a> {
     /// Pool.
     pub pool: &'a PoolName,
     /// Device model, as nodes report it; absent: whatever the model.
     pub model: Option<&'a str>,
 }
 
-impl<'a> Meter<'a> {
+impl<'a> QuotaDimension<'a> {
     /// The devices of one model in a pool.
-    pub fn of_model(pool: &'a PoolName, model: &'a str) -> Self {
+    pub fn for_model(pool: &'a PoolName, model: &'a str) -> Self {
         Self {
             pool,
             model: Some(model),
@@ -34,16 +34,16 @@ impl<'a> Meter<'a> {
     }
 
     /// Whether a run that asks for this model, or for any, may be given devices that count here.
-    pub fn is_open_to(self, asked: Option<&str>) -> bool {
-        match (self.model, asked) {
-            (Some(model), Some(asked)) => is_of_model(model, asked),
+    pub fn matches_model(self, requested: Option<&str>) -> bool {
+        match (self.model, requested) {
+            (Some(model), Some(requested)) => matches_gpu_model(model, requested),
             _ => true,
         }
     }
 }
 
 /// `in pool default`, or `of A100-80G in pool default`.
-impl fmt::Display for Meter<'_> {
+impl fmt::Display for QuotaDimension<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(model) = self.model {
             write!(formatter, "of {model} ")?;
@@ -53,7 +53,7 @@ impl fmt::Display for Meter<'_> {
 }
 
 /// All devices of the pool.
-impl<'a> From<&'a PoolName> for Meter<'a> {
+impl<'a> From<&'a PoolName> for QuotaDimension<'a> {
     fn from(pool: &'a PoolName) -> Self {
         Self { pool, model: None }
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Why a tenant has an exception.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Allowance {
+pub struct ExceptionGrant {
     /// In the words of who gave it.
     pub reason: String,
     /// Who gave it, as the actor of an entry.

@@ -1,13 +1,13 @@
 //! Tenants in their tree, and what each is guaranteed, may reach and lends in a pool.
 
-use super::dimension::Meter;
-use super::exceptions::Allowance;
+use super::dimension::QuotaDimension;
+use super::exceptions::ExceptionGrant;
 use platform_spec::{Exception, PoolName, TenantName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Company, department, team and three more: deeper trees are a mistake in a script.
-pub const MOST_TENANT_LEVELS: usize = 6;
+pub const MAX_TENANT_DEPTH: usize = 6;
 
 /// An owner of quota. What it holds includes what the tenants below it hold.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -30,12 +30,12 @@ pub struct Tenant {
     pub model_quotas: BTreeMap<PoolName, BTreeMap<String, Quota>>,
     /// What its own containers may do beyond the default, and why. Those of tenants below it may not.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub exceptions: BTreeMap<Exception, Allowance>,
+    pub exceptions: BTreeMap<Exception, ExceptionGrant>,
 }
 
 /// A tenant's line in one pool, in thousandths of devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "QuotaForm")]
+#[serde(from = "StoredQuota")]
 pub struct Quota {
     /// Guaranteed: what others borrowed of it is reclaimed when it is wanted.
     pub quota_milli: u64,
@@ -48,7 +48,7 @@ pub struct Quota {
 /// How a line was ever written down: first as its guarantee alone.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum QuotaForm {
+enum StoredQuota {
     Guarantee(u64),
     Line {
         quota_milli: u64,
@@ -57,15 +57,15 @@ enum QuotaForm {
     },
 }
 
-impl From<QuotaForm> for Quota {
-    fn from(form: QuotaForm) -> Self {
+impl From<StoredQuota> for Quota {
+    fn from(form: StoredQuota) -> Self {
         match form {
-            QuotaForm::Guarantee(quota_milli) => Self {
+            StoredQuota::Guarantee(quota_milli) => Self {
                 quota_milli,
                 limit_milli: None,
                 lend_milli: None,
             },
-            QuotaForm::Line {
+            StoredQuota::Line {
                 quota_milli,
                 limit_milli,
                 lend_milli,
@@ -80,7 +80,7 @@ impl From<QuotaForm> for Quota {
 
 impl Quota {
     /// Idle quota that is kept for its owner while the owner holds `used_milli`.
-    pub fn kept_milli(&self, used_milli: u64) -> u64 {
+    pub fn reserved_milli(&self, used_milli: u64) -> u64 {
         self.lend_milli.map_or(0, |lend| {
             self.quota_milli
                 .saturating_sub(lend)
@@ -104,27 +104,27 @@ impl Tenant {
     }
 
     /// Its line there, if it has one.
-    pub fn line(&self, meter: Meter<'_>) -> Option<&Quota> {
-        match meter.model {
-            None => self.quotas.get(meter.pool),
-            Some(model) => self.model_quotas.get(meter.pool)?.get(model),
+    pub fn quota(&self, dimension: QuotaDimension<'_>) -> Option<&Quota> {
+        match dimension.model {
+            None => self.quotas.get(dimension.pool),
+            Some(model) => self.model_quotas.get(dimension.pool)?.get(model),
         }
     }
 
     /// Sets its line there, or takes it away.
-    pub fn set_line(&mut self, meter: Meter<'_>, line: Option<Quota>) {
-        match (meter.model, line) {
-            (None, Some(line)) => drop(self.quotas.insert(meter.pool.clone(), line)),
-            (None, None) => drop(self.quotas.remove(meter.pool)),
-            (Some(model), Some(line)) => {
-                let models = self.model_quotas.entry(meter.pool.clone()).or_default();
-                models.insert(model.to_owned(), line);
+    pub fn set_quota(&mut self, dimension: QuotaDimension<'_>, quota: Option<Quota>) {
+        match (dimension.model, quota) {
+            (None, Some(quota)) => drop(self.quotas.insert(dimension.pool.clone(), quota)),
+            (None, None) => drop(self.quotas.remove(dimension.pool)),
+            (Some(model), Some(quota)) => {
+                let models = self.model_quotas.entry(dimension.pool.clone()).or_default();
+                models.insert(model.to_owned(), quota);
             }
             (Some(model), None) => {
-                if let Some(models) = self.model_quotas.get_mut(meter.pool) {
+                if let Some(models) = self.model_quotas.get_mut(dimension.pool) {
                     models.remove(model);
                     if models.is_empty() {
-                        self.model_quotas.remove(meter.pool);
+                        self.model_quotas.remove(dimension.pool);
                     }
                 }
             }
@@ -132,13 +132,13 @@ impl Tenant {
     }
 
     /// What its lines for single models in a pool guarantee together, one of them left out.
-    pub fn models_quota_milli(&self, pool: &PoolName, without: Option<&str>) -> u64 {
+    pub fn models_quota_milli(&self, pool: &PoolName, excluded: Option<&str>) -> u64 {
         self.model_quotas
             .get(pool)
             .into_iter()
             .flatten()
-            .filter(|(model, _)| Some(model.as_str()) != without)
-            .map(|(_, line)| line.quota_milli)
+            .filter(|(model, _)| Some(model.as_str()) != excluded)
+            .map(|(_, quota)| quota.quota_milli)
             .fold(0, u64::saturating_add)
     }
 
@@ -149,7 +149,7 @@ impl Tenant {
 
 /// A tenant and those above it, nearest first. Ends where the tree does, even if a name is missing
 /// or the links were a circle.
-pub fn tenant_and_above<'a>(
+pub fn tenant_and_ancestors<'a>(
     tenants: &'a BTreeMap<TenantName, Tenant>,
     name: &TenantName,
 ) -> impl Iterator<Item = &'a Tenant> {
@@ -171,41 +171,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_written_before_limits_existed_is_read_as_its_guarantee() {
-        let line = Quota {
+    fn deserializes_legacy_quota_as_guarantee() {
+        let quota = Quota {
             quota_milli: 2_000,
             limit_milli: None,
             lend_milli: None,
         };
         let old = rmp_serde::to_vec_named(&2_000_u64).expect("a number encodes");
-        assert_eq!(rmp_serde::from_slice::<Quota>(&old).ok(), Some(line));
-        let new = rmp_serde::to_vec_named(&line).expect("a line encodes");
-        assert_eq!(rmp_serde::from_slice::<Quota>(&new).ok(), Some(line));
+        assert_eq!(rmp_serde::from_slice::<Quota>(&old).ok(), Some(quota));
+        let new = rmp_serde::to_vec_named(&quota).expect("a line encodes");
+        assert_eq!(rmp_serde::from_slice::<Quota>(&new).ok(), Some(quota));
     }
 
     #[test]
-    fn what_is_not_lent_is_kept_until_its_owner_holds_it() {
-        let line = |lend_milli| Quota {
+    fn reserved_quota_shrinks_with_owner_usage() {
+        let quota = |lend_milli| Quota {
             quota_milli: 8_000,
             limit_milli: None,
             lend_milli,
         };
-        assert_eq!(line(None).kept_milli(0), 0, "all of it is lent");
-        assert_eq!(line(Some(3_000)).kept_milli(0), 5_000);
-        assert_eq!(line(Some(3_000)).kept_milli(4_000), 1_000);
-        assert_eq!(line(Some(3_000)).kept_milli(6_000), 0);
-        assert_eq!(line(Some(9_000)).kept_milli(0), 0);
+        assert_eq!(quota(None).reserved_milli(0), 0, "all of it is lent");
+        assert_eq!(quota(Some(3_000)).reserved_milli(0), 5_000);
+        assert_eq!(quota(Some(3_000)).reserved_milli(4_000), 1_000);
+        assert_eq!(quota(Some(3_000)).reserved_milli(6_000), 0);
+        assert_eq!(quota(Some(9_000)).reserved_milli(0), 0);
     }
 
     #[test]
-    fn a_circle_of_parents_ends() {
+    fn ancestor_iteration_terminates_on_cycle() {
         let name = |text: &str| TenantName::new(text).expect("a good name");
-        let below = |child: &str, parent: &str| {
+        let child_of = |child: &str, parent: &str| {
             let mut tenant = Tenant::new(name(child), 0);
             tenant.parent = Some(name(parent));
             (tenant.name.clone(), tenant)
         };
-        let tenants = BTreeMap::from([below("a", "b"), below("b", "a")]);
-        assert_eq!(tenant_and_above(&tenants, &name("a")).count(), 2);
+        let tenants = BTreeMap::from([child_of("a", "b"), child_of("b", "a")]);
+        assert_eq!(tenant_and_ancestors(&tenants, &name("a")).count(), 2);
     }
 }

@@ -2,7 +2,7 @@
 //! whom, and in which pools anybody has a line or keeps a part of one. A decision asks this several
 //! times, and there may be thousands of tenants.
 
-use super::dimension::Meter;
+use super::dimension::QuotaDimension;
 use super::tenant::{Quota, Tenant};
 use platform_spec::{PoolName, TenantName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -13,93 +13,95 @@ use std::ops::Deref;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TenantTree {
     by_name: BTreeMap<TenantName, Tenant>,
-    below: BTreeMap<Option<TenantName>, BTreeSet<TenantName>>,
+    children: BTreeMap<Option<TenantName>, BTreeSet<TenantName>>,
     /// How many lines a pool has.
-    lines: BTreeMap<PoolName, usize>,
+    quota_count: BTreeMap<PoolName, usize>,
     /// How many of them do not lend all that is idle.
-    keeping: BTreeMap<PoolName, usize>,
+    lend_limit_count: BTreeMap<PoolName, usize>,
     /// The same of lines for single device models.
-    models: BTreeMap<PoolName, BTreeMap<String, ModelLines>>,
+    models: BTreeMap<PoolName, BTreeMap<String, QuotaCounts>>,
 }
 
 /// How many lines there are for one model in one pool.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-struct ModelLines {
-    lines: usize,
-    keeping: usize,
+struct QuotaCounts {
+    quota_count: usize,
+    lend_limit_count: usize,
 }
 
 impl TenantTree {
     /// Adds a tenant, or replaces the one of its name.
     pub fn put(&mut self, tenant: Tenant) {
         if let Some(before) = self.by_name.remove(&tenant.name) {
-            self.note(&before, false);
+            self.update_indexes(&before, false);
         }
-        self.note(&tenant, true);
+        self.update_indexes(&tenant, true);
         self.by_name.insert(tenant.name.clone(), tenant);
     }
 
     /// Changes the tenant of this name, if there is one.
-    pub fn change(&mut self, name: &TenantName, change: impl FnOnce(&mut Tenant)) {
+    pub fn update(&mut self, name: &TenantName, update: impl FnOnce(&mut Tenant)) {
         if let Some(mut tenant) = self.by_name.get(name).cloned() {
-            change(&mut tenant);
+            update(&mut tenant);
             self.put(tenant);
         }
     }
 
     /// Tenants whose parent this is; those at the top, where none is named.
-    pub fn below(&self, parent: Option<&TenantName>) -> impl Iterator<Item = &Tenant> {
-        self.below
+    pub fn children(&self, parent: Option<&TenantName>) -> impl Iterator<Item = &Tenant> {
+        self.children
             .get(&parent.cloned())
             .into_iter()
             .flatten()
-            .filter_map(|below| self.by_name.get(below))
+            .filter_map(|children| self.by_name.get(children))
     }
 
     /// Everybody below a tenant, at any depth.
-    pub fn all_below(&self, tenant: &TenantName) -> BTreeSet<TenantName> {
+    pub fn descendants(&self, tenant: &TenantName) -> BTreeSet<TenantName> {
         let mut found = BTreeSet::new();
         let mut parents = vec![tenant.clone()];
         while let Some(parent) = parents.pop() {
-            let below = self.below(Some(&parent)).map(|below| &below.name);
-            let new: Vec<_> = below.filter(|name| found.insert((*name).clone())).collect();
+            let children = self.children(Some(&parent)).map(|children| &children.name);
+            let new: Vec<_> = children
+                .filter(|name| found.insert((*name).clone()))
+                .collect();
             parents.extend(new.into_iter().cloned());
         }
         found
     }
 
     /// Whether anybody has a line there.
-    pub fn is_metered<'a>(&self, meter: impl Into<Meter<'a>>) -> bool {
-        let meter = meter.into();
-        match meter.model {
-            None => self.lines.contains_key(meter.pool),
-            Some(model) => self.model_lines(meter.pool, model).is_some(),
+    pub fn has_quotas<'a>(&self, dimension: impl Into<QuotaDimension<'a>>) -> bool {
+        let dimension = dimension.into();
+        match dimension.model {
+            None => self.quota_count.contains_key(dimension.pool),
+            Some(model) => self.model_counts(dimension.pool, model).is_some(),
         }
     }
 
     /// Whether anybody keeps a part of its idle quota there to itself.
-    pub fn keeps_anything<'a>(&self, meter: impl Into<Meter<'a>>) -> bool {
-        let meter = meter.into();
-        match meter.model {
-            None => self.keeping.contains_key(meter.pool),
+    pub fn has_lend_limits<'a>(&self, dimension: impl Into<QuotaDimension<'a>>) -> bool {
+        let dimension = dimension.into();
+        match dimension.model {
+            None => self.lend_limit_count.contains_key(dimension.pool),
             Some(model) => self
-                .model_lines(meter.pool, model)
-                .is_some_and(|counted| counted.keeping > 0),
+                .model_counts(dimension.pool, model)
+                .is_some_and(|entry| entry.lend_limit_count > 0),
         }
     }
 
     /// Whether anybody has a line for a single model in this pool.
-    pub fn is_metered_by_model(&self, pool: &PoolName) -> bool {
+    pub fn has_model_quotas(&self, pool: &PoolName) -> bool {
         self.models.contains_key(pool)
     }
 
     /// The pools in which anybody has a line for a single model.
-    pub fn pools_by_model(&self) -> impl Iterator<Item = &PoolName> {
+    pub fn pools_with_model_quotas(&self) -> impl Iterator<Item = &PoolName> {
         self.models.keys()
     }
 
     /// The models of this pool for which anybody has a line.
-    pub fn metered_models(&self, pool: &PoolName) -> impl Iterator<Item = &str> {
+    pub fn models_with_quotas(&self, pool: &PoolName) -> impl Iterator<Item = &str> {
         self.models
             .get(pool)
             .into_iter()
@@ -107,36 +109,36 @@ impl TenantTree {
             .map(String::as_str)
     }
 
-    fn model_lines(&self, pool: &PoolName, model: &str) -> Option<&ModelLines> {
+    fn model_counts(&self, pool: &PoolName, model: &str) -> Option<&QuotaCounts> {
         self.models.get(pool)?.get(model)
     }
 
-    fn note(&mut self, tenant: &Tenant, is_added: bool) {
-        let below = self.below.entry(tenant.parent.clone()).or_default();
+    fn update_indexes(&mut self, tenant: &Tenant, is_added: bool) {
+        let children = self.children.entry(tenant.parent.clone()).or_default();
         if is_added {
-            below.insert(tenant.name.clone());
+            children.insert(tenant.name.clone());
         } else {
-            below.remove(&tenant.name);
+            children.remove(&tenant.name);
         }
-        if below.is_empty() {
-            self.below.remove(&tenant.parent);
+        if children.is_empty() {
+            self.children.remove(&tenant.parent);
         }
-        for (pool, line) in &tenant.quotas {
-            count(&mut self.lines, pool, is_added);
-            if line.lend_milli.is_some() {
-                count(&mut self.keeping, pool, is_added);
+        for (pool, quota) in &tenant.quotas {
+            count(&mut self.quota_count, pool, is_added);
+            if quota.lend_milli.is_some() {
+                count(&mut self.lend_limit_count, pool, is_added);
             }
         }
         for (pool, models) in &tenant.model_quotas {
-            for (model, line) in models {
-                self.note_model(pool, model, line, is_added);
+            for (model, quota) in models {
+                self.update_model_index(pool, model, quota, is_added);
             }
         }
     }
 
-    fn note_model(&mut self, pool: &PoolName, model: &str, line: &Quota, is_added: bool) {
+    fn update_model_index(&mut self, pool: &PoolName, model: &str, quota: &Quota, is_added: bool) {
         let models = self.models.entry(pool.clone()).or_default();
-        let counted = models.entry(model.to_owned()).or_default();
+        let entry = models.entry(model.to_owned()).or_default();
         let step = |count: usize| {
             if is_added {
                 count + 1
@@ -144,11 +146,11 @@ impl TenantTree {
                 count.saturating_sub(1)
             }
         };
-        counted.lines = step(counted.lines);
-        if line.lend_milli.is_some() {
-            counted.keeping = step(counted.keeping);
+        entry.quota_count = step(entry.quota_count);
+        if quota.lend_milli.is_some() {
+            entry.lend_limit_count = step(entry.lend_limit_count);
         }
-        if counted.lines == 0 {
+        if entry.quota_count == 0 {
             models.remove(model);
         }
         if models.is_empty() {
@@ -158,13 +160,13 @@ impl TenantTree {
 }
 
 fn count(counts: &mut BTreeMap<PoolName, usize>, pool: &PoolName, is_added: bool) {
-    let counted = counts.entry(pool.clone()).or_default();
-    *counted = if is_added {
-        *counted + 1
+    let entry = counts.entry(pool.clone()).or_default();
+    *entry = if is_added {
+        *entry + 1
     } else {
-        counted.saturating_sub(1)
+        entry.saturating_sub(1)
     };
-    if *counted == 0 {
+    if *entry == 0 {
         counts.remove(pool);
     }
 }
@@ -215,15 +217,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_of_the_tenants_follows_each_change() {
+    fn indexes_follow_tenant_changes() {
         let name = |text: &str| TenantName::new(text).expect("a good name");
         let pool = PoolName::default_pool();
         let mut tree: TenantTree = ["company", "nlp", "vision"]
             .iter()
             .map(|text| Tenant::new(name(text), 0))
             .collect();
-        assert!(!tree.is_metered(&pool) && tree.below(None).count() == 3);
-        tree.change(&name("nlp"), |tenant| {
+        assert!(!tree.has_quotas(&pool) && tree.children(None).count() == 3);
+        tree.update(&name("nlp"), |tenant| {
             tenant.parent = Some(name("company"));
             tenant.quotas.insert(
                 pool.clone(),
@@ -234,42 +236,42 @@ mod tests {
                 },
             );
         });
-        let below: Vec<&str> = tree
-            .below(Some(&name("company")))
+        let children: Vec<&str> = tree
+            .children(Some(&name("company")))
             .map(|tenant| tenant.name.as_str())
             .collect();
-        assert_eq!(below, ["nlp"]);
+        assert_eq!(children, ["nlp"]);
         tree.put(Tenant {
             parent: Some(name("nlp")),
             ..Tenant::new(name("speech"), 0)
         });
-        let all: Vec<_> = tree.all_below(&name("company")).into_iter().collect();
+        let all: Vec<_> = tree.descendants(&name("company")).into_iter().collect();
         assert_eq!(all, [name("nlp"), name("speech")]);
-        assert!(tree.is_metered(&pool) && tree.keeps_anything(&pool));
-        tree.change(&name("nlp"), |tenant| {
+        assert!(tree.has_quotas(&pool) && tree.has_lend_limits(&pool));
+        tree.update(&name("nlp"), |tenant| {
             tenant.parent = Some(name("vision"));
             tenant.quotas.clear();
         });
-        assert!(!tree.is_metered(&pool) && !tree.keeps_anything(&pool));
-        assert_eq!(tree.below(Some(&name("company"))).count(), 0);
-        let of_model = Meter::of_model(&pool, "A100-80G");
-        tree.change(&name("nlp"), |tenant| {
-            let line = Quota {
+        assert!(!tree.has_quotas(&pool) && !tree.has_lend_limits(&pool));
+        assert_eq!(tree.children(Some(&name("company"))).count(), 0);
+        let dimension = QuotaDimension::for_model(&pool, "A100-80G");
+        tree.update(&name("nlp"), |tenant| {
+            let quota = Quota {
                 quota_milli: 4_000,
                 limit_milli: None,
                 lend_milli: Some(0),
             };
-            tenant.set_line(of_model, Some(line));
+            tenant.set_quota(dimension, Some(quota));
         });
-        assert!(tree.is_metered(of_model) && tree.keeps_anything(of_model));
-        assert!(!tree.is_metered(&pool) && tree.is_metered_by_model(&pool));
-        assert!(!tree.is_metered(Meter::of_model(&pool, "T4-16G")));
+        assert!(tree.has_quotas(dimension) && tree.has_lend_limits(dimension));
+        assert!(!tree.has_quotas(&pool) && tree.has_model_quotas(&pool));
+        assert!(!tree.has_quotas(QuotaDimension::for_model(&pool, "T4-16G")));
         let bytes = rmp_serde::to_vec_named(&tree).expect("a map encodes");
         assert_eq!(
             rmp_serde::from_slice::<TenantTree>(&bytes).ok(),
             Some(tree.clone())
         );
-        tree.change(&name("nlp"), |tenant| tenant.set_line(of_model, None));
-        assert!(!tree.is_metered(of_model) && !tree.is_metered_by_model(&pool));
+        tree.update(&name("nlp"), |tenant| tenant.set_quota(dimension, None));
+        assert!(!tree.has_quotas(dimension) && !tree.has_model_quotas(&pool));
     }
 }

@@ -7,21 +7,21 @@
 
 use super::request::{DeployRequest, Goal, ReleaseSpec, Threshold};
 use super::scores::{ACCURACY, is_accuracy};
-use crate::context::Surroundings;
-use crate::error::Refusal;
+use crate::context::AdmissionContext;
+use crate::error::Rejection;
 use crate::hardware::NodeDescription;
 use platform_spec::{ANY_FRAMEWORK, Override, PoolName, ServingPolicy};
 
 /// What a reason looks like that tells somebody something a year later.
-pub const GOOD_REASON: &str =
+pub const EXAMPLE_REASON: &str =
     "the nightly scoring of all customers needs the feature table in memory";
 /// Shorter ones say "test" or "needed".
-const SHORTEST_REASON: usize = 12;
-const LONGEST_REASON: usize = 1_000;
+const MIN_REASON_LETTERS: usize = 12;
+const MAX_REASON_BYTES: usize = 1_000;
 /// Fewer replicas than that and one failure is an outage.
-const FEWEST_IN_PRODUCTION: u32 = 2;
+const MIN_PRODUCTION_REPLICAS: u32 = 2;
 /// Frameworks that answer from a GPU where they have one; the packages of the others use the CPU alone.
-const FRAMEWORKS_ON_GPUS: [&str; 3] = ["pytorch", "tensorflow", "transformers"];
+const GPU_FRAMEWORKS: [&str; 3] = ["pytorch", "tensorflow", "transformers"];
 /// As the registry of models has them.
 const FRAMEWORKS: [&str; 8] = [
     "lightgbm",
@@ -47,28 +47,28 @@ pub struct AdmittedRelease {
 
 /// Fills in defaults and checks every rule. `earlier_reasons` are those that this model's releases gave before.
 pub fn resolve<'a>(
-    around: Surroundings<'_>,
+    context: AdmissionContext<'_>,
     request: DeployRequest,
     earlier_reasons: impl Iterator<Item = &'a str>,
-) -> Result<AdmittedRelease, Refusal> {
-    let policy = &around.policy.serving;
-    check_form(&request)?;
-    let spec = with_defaults(around, request);
+) -> Result<AdmittedRelease, Rejection> {
+    let policy = &context.policy.serving;
+    validate_request(&request)?;
+    let spec = with_defaults(context, request);
     check_replicas(policy, spec.replicas)?;
-    let excuses = wants_reason(policy, &spec);
-    if !excuses.is_empty() {
-        check_reason(spec.request.reason.as_deref(), &excuses, earlier_reasons)?;
+    let deviations = overrides_requiring_reason(policy, &spec);
+    if !deviations.is_empty() {
+        check_reason(spec.request.reason.as_deref(), &deviations, earlier_reasons)?;
     }
-    let needs_approval = wants_approval(&spec);
+    let needs_approval = approval_reasons(&spec);
     let mut warnings = Vec::new();
     if !spec.request.bypass_pipeline
-        && let Err(refusal) = check_score(&spec)
+        && let Err(rejection) = check_score(&spec)
     {
         match spec.request.goal {
-            Goal::Production => return Err(refusal),
+            Goal::Production => return Err(rejection),
             Goal::Staging => warnings.push(format!(
                 "{}; it will not come into production like this",
-                refusal.message
+                rejection.message
             )),
         }
     }
@@ -89,10 +89,10 @@ pub fn resolve<'a>(
     })
 }
 
-fn check_form(request: &DeployRequest) -> Result<(), Refusal> {
+fn validate_request(request: &DeployRequest) -> Result<(), Rejection> {
     let overrides = &request.overrides;
     if overrides.replicas == Some(0) {
-        return Err(Refusal::invalid("0 replicas serve nothing")
+        return Err(Rejection::invalid("0 replicas serve nothing")
             .allowed("1 or more")
             .hint(format!(
                 "to stop serving it: platform deployments stop {}",
@@ -101,7 +101,7 @@ fn check_form(request: &DeployRequest) -> Result<(), Refusal> {
     }
     if overrides.cpu_milli == Some(0) || overrides.memory_mib == Some(0) {
         return Err(
-            Refusal::invalid("a replica without CPU or memory cannot run")
+            Rejection::invalid("a replica without CPU or memory cannot run")
                 .allowed("more than 0, as in --override memory=32G"),
         );
     }
@@ -111,31 +111,31 @@ fn check_form(request: &DeployRequest) -> Result<(), Refusal> {
         .map(|threshold| threshold.bound);
     if bound.is_some_and(|bound| !bound.is_finite()) {
         return Err(
-            Refusal::invalid("a threshold that is no number says nothing")
+            Rejection::invalid("a threshold that is no number says nothing")
                 .allowed("a number, as in --override metric='rmse<=3.5'"),
         );
     }
     Ok(())
 }
 
-fn with_defaults(around: Surroundings<'_>, request: DeployRequest) -> ReleaseSpec {
-    let policy = &around.policy.serving;
+fn with_defaults(context: AdmissionContext<'_>, request: DeployRequest) -> ReleaseSpec {
+    let policy = &context.policy.serving;
     let pool = request.pool.clone().unwrap_or_else(PoolName::default_pool);
-    let makes: Vec<&NodeDescription> = around
-        .makes
+    let shapes: Vec<&NodeDescription> = context
+        .shapes
         .get(&pool)
         .into_iter()
-        .flat_map(|makes| makes.keys().map(|make| &**make))
+        .flat_map(|shapes| shapes.keys().map(|shape| &**shape))
         .collect();
-    let asked = &request.overrides;
-    let replicas = asked.replicas.unwrap_or(policy.replicas);
-    let has_devices = makes.iter().any(|make| !make.devices.is_empty());
-    let uses_gpus = has_devices && FRAMEWORKS_ON_GPUS.contains(&request.framework.as_str());
+    let requested = &request.overrides;
+    let replicas = requested.replicas.unwrap_or(policy.replicas);
+    let has_devices = shapes.iter().any(|shape| !shape.devices.is_empty());
+    let uses_gpus = has_devices && GPU_FRAMEWORKS.contains(&request.framework.as_str());
     let gpus = if uses_gpus { policy.gpus } else { 0 };
-    let (cpu_milli, memory_mib) = sized_to(policy, replicas, &makes);
-    let threshold = least_accuracy(policy);
+    let (cpu_milli, memory_mib) = default_resources(policy, replicas, &shapes);
+    let threshold = default_threshold(policy);
     let mut overrides = Vec::new();
-    let mut note = |key: &str, before: String, after: Option<String>| {
+    let mut record = |key: &str, before: String, after: Option<String>| {
         let changed = after.filter(|after| *after != before);
         overrides.extend(changed.map(|after| Override {
             key: key.to_owned(),
@@ -149,41 +149,45 @@ fn with_defaults(around: Surroundings<'_>, request: DeployRequest) -> ReleaseSpe
             |value| format!("{value}{unit}"),
         )
     };
-    note(
+    record(
         "replicas",
         policy.replicas.to_string(),
-        asked.replicas.map(|n| n.to_string()),
+        requested.replicas.map(|n| n.to_string()),
     );
-    note("gpus", gpus.to_string(), asked.gpus.map(|n| n.to_string()));
-    note(
+    record(
+        "gpus",
+        gpus.to_string(),
+        requested.gpus.map(|n| n.to_string()),
+    );
+    record(
         "cpu",
         text(cpu_milli, "m"),
-        asked.cpu_milli.map(|n| text(Some(n), "m")),
+        requested.cpu_milli.map(|n| text(Some(n), "m")),
     );
-    note(
+    record(
         "memory",
         text(memory_mib, "M"),
-        asked.memory_mib.map(|n| text(Some(n), "M")),
+        requested.memory_mib.map(|n| text(Some(n), "M")),
     );
-    note(
+    record(
         "metric",
         threshold.to_string(),
-        asked.threshold.as_ref().map(ToString::to_string),
+        requested.threshold.as_ref().map(ToString::to_string),
     );
     ReleaseSpec {
         image: policy.image(&request.framework).cloned(),
         replicas,
-        gpus: Some(asked.gpus.unwrap_or(gpus)),
-        cpu_milli: asked.cpu_milli.or(cpu_milli),
-        memory_mib: asked.memory_mib.or(memory_mib),
-        threshold: asked.threshold.clone().unwrap_or(threshold),
+        gpus: Some(requested.gpus.unwrap_or(gpus)),
+        cpu_milli: requested.cpu_milli.or(cpu_milli),
+        memory_mib: requested.memory_mib.or(memory_mib),
+        threshold: requested.threshold.clone().unwrap_or(threshold),
         overrides,
         request,
     }
 }
 
 /// What the metric of a model has to be unless another is named.
-pub fn least_accuracy(policy: &ServingPolicy) -> Threshold {
+pub fn default_threshold(policy: &ServingPolicy) -> Threshold {
     Threshold {
         metric: ACCURACY.to_owned(),
         at_least: true,
@@ -193,30 +197,36 @@ pub fn least_accuracy(policy: &ServingPolicy) -> Threshold {
 
 /// CPU and memory by default, as far as the pool's largest node can hold a release and the one that replaces
 /// it: on a small machine replicas share the CPU, and none may take all the memory.
-fn sized_to(
+fn default_resources(
     policy: &ServingPolicy,
     replicas: u32,
-    makes: &[&NodeDescription],
+    shapes: &[&NodeDescription],
 ) -> (Option<u64>, Option<u64>) {
-    let at_once = 2 * u64::from(replicas.max(1));
-    let largest =
-        |of: fn(&NodeDescription) -> u64| makes.iter().map(|make| of(make)).max().unwrap_or(0);
-    let cpu_milli = largest(|make| make.cpu_milli);
-    let memory_mib = largest(|make| make.memory_mib);
-    let has_cpu = cpu_milli >= policy.cpu_milli.saturating_mul(at_once);
+    let peak_replicas = 2 * u64::from(replicas.max(1));
+    let largest = |field: fn(&NodeDescription) -> u64| {
+        shapes.iter().map(|shape| field(shape)).max().unwrap_or(0)
+    };
+    let cpu_milli = largest(|shape| shape.cpu_milli);
+    let memory_mib = largest(|shape| shape.memory_mib);
+    let has_cpu = cpu_milli >= policy.cpu_milli.saturating_mul(peak_replicas);
     (
         has_cpu.then_some(policy.cpu_milli),
         // One part more, for what else runs there.
-        Some(policy.memory_mib.min(memory_mib / (at_once + 1)).max(1)),
+        Some(
+            policy
+                .memory_mib
+                .min(memory_mib / (peak_replicas + 1))
+                .max(1),
+        ),
     )
 }
 
 /// The hard rule on replicas, for a new release and for one that is scaled.
-pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Refusal> {
+pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Rejection> {
     if replicas <= policy.most_replicas {
         return Ok(());
     }
-    Err(Refusal::refused(format!(
+    Err(Rejection::refused(format!(
         "{replicas} replicas are asked for, and no release may have more than {}",
         policy.most_replicas
     ))
@@ -225,96 +235,98 @@ pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Refus
 }
 
 /// What goes beyond the defaults, in words.
-fn wants_reason(policy: &ServingPolicy, spec: &ReleaseSpec) -> Vec<String> {
-    let asked = &spec.request.overrides;
-    let mut excuses = Vec::new();
-    let mut beyond = |key: &str, asked: Option<u64>, usual: u64| {
-        if let Some(asked) = asked.filter(|asked| *asked > usual) {
-            excuses.push(format!("{key}={asked} instead of {usual}"));
+fn overrides_requiring_reason(policy: &ServingPolicy, spec: &ReleaseSpec) -> Vec<String> {
+    let requested = &spec.request.overrides;
+    let mut deviations = Vec::new();
+    let mut check = |key: &str, requested: Option<u64>, default: u64| {
+        if let Some(requested) = requested.filter(|requested| *requested > default) {
+            deviations.push(format!("{key}={requested} instead of {default}"));
         }
     };
-    beyond(
+    check(
         "replicas",
-        asked.replicas.map(u64::from),
+        requested.replicas.map(u64::from),
         policy.replicas.into(),
     );
-    beyond("gpus", asked.gpus.map(u64::from), policy.gpus.into());
-    beyond("cpu", asked.cpu_milli, policy.cpu_milli);
-    beyond("memory", asked.memory_mib, policy.memory_mib);
-    if let Some(threshold) = &asked.threshold {
+    check("gpus", requested.gpus.map(u64::from), policy.gpus.into());
+    check("cpu", requested.cpu_milli, policy.cpu_milli);
+    check("memory", requested.memory_mib, policy.memory_mib);
+    if let Some(threshold) = &requested.threshold {
         let is_stricter = threshold.metric == ACCURACY
             && threshold.at_least
             && threshold.bound >= policy.least_accuracy;
         if !is_stricter {
-            excuses.push(format!(
+            deviations.push(format!(
                 "{threshold} instead of {ACCURACY}>={}",
                 policy.least_accuracy
             ));
         }
     }
-    if spec.request.is_stateful && is_thin_in_production(spec) {
-        excuses.push("one replica in production, as the model is stateful".to_owned());
+    if spec.request.is_stateful && lacks_redundancy(spec) {
+        deviations.push("one replica in production, as the model is stateful".to_owned());
     }
-    excuses
+    deviations
 }
 
-fn is_thin_in_production(spec: &ReleaseSpec) -> bool {
-    spec.request.goal == Goal::Production && spec.replicas < FEWEST_IN_PRODUCTION
+fn lacks_redundancy(spec: &ReleaseSpec) -> bool {
+    spec.request.goal == Goal::Production && spec.replicas < MIN_PRODUCTION_REPLICAS
 }
 
 /// Why a second person has to agree.
-fn wants_approval(spec: &ReleaseSpec) -> Vec<String> {
-    let mut needs = Vec::new();
-    if is_thin_in_production(spec) && !spec.request.is_stateful {
-        needs.push(format!(
+fn approval_reasons(spec: &ReleaseSpec) -> Vec<String> {
+    let mut reasons = Vec::new();
+    if lacks_redundancy(spec) && !spec.request.is_stateful {
+        reasons.push(format!(
             "{} replica in production, and the model is not stateful",
             spec.replicas
         ));
     }
     if spec.request.bypass_pipeline {
-        needs.push("it is served without having been tried".to_owned());
+        reasons.push("it is served without having been tried".to_owned());
     }
-    needs
+    reasons
 }
 
 /// Whether a reason says something, and something of this change.
 pub fn check_reason<'a>(
     reason: Option<&str>,
-    excuses: &[String],
+    deviations: &[String],
     mut earlier: impl Iterator<Item = &'a str>,
-) -> Result<(), Refusal> {
-    let what = excuses.join(", ");
-    let example = format!("say why, as in: --reason \"{GOOD_REASON}\"");
-    let plain = |text: &str| {
+) -> Result<(), Rejection> {
+    let subject = deviations.join(", ");
+    let example = format!("say why, as in: --reason \"{EXAMPLE_REASON}\"");
+    let normalize = |text: &str| {
         text.split_whitespace()
             .collect::<Vec<_>>()
             .join(" ")
             .to_lowercase()
     };
-    let given = plain(reason.unwrap_or_default());
+    let given = normalize(reason.unwrap_or_default());
     if given.is_empty() {
-        return Err(Refusal::refused(format!("{what}: this wants a reason")).hint(example));
+        return Err(Rejection::refused(format!("{subject}: this wants a reason")).hint(example));
     }
     let letters = given
         .chars()
-        .filter(|letter| letter.is_alphabetic())
+        .filter(|character| character.is_alphabetic())
         .count();
-    if letters < SHORTEST_REASON || given.len() > LONGEST_REASON {
-        return Err(Refusal::refused(format!("{what}: {given:?} is no reason"))
-            .allowed(format!(
-                "{SHORTEST_REASON} letters to {LONGEST_REASON} bytes"
-            ))
-            .hint(example));
-    }
-    if given == plain(GOOD_REASON) {
+    if letters < MIN_REASON_LETTERS || given.len() > MAX_REASON_BYTES {
         return Err(
-            Refusal::refused(format!("{what}: the reason is the example's"))
+            Rejection::refused(format!("{subject}: {given:?} is no reason"))
+                .allowed(format!(
+                    "{MIN_REASON_LETTERS} letters to {MAX_REASON_BYTES} bytes"
+                ))
+                .hint(example),
+        );
+    }
+    if given == normalize(EXAMPLE_REASON) {
+        return Err(
+            Rejection::refused(format!("{subject}: the reason is the example's"))
                 .allowed("your own reason"),
         );
     }
-    if earlier.any(|before| plain(before) == given) {
-        return Err(Refusal::refused(format!(
-            "{what}: an earlier release gave the very same reason"
+    if earlier.any(|before| normalize(before) == given) {
+        return Err(Rejection::refused(format!(
+            "{subject}: an earlier release gave the very same reason"
         ))
         .allowed("what is different this time, or that nothing is and why"));
     }
@@ -322,13 +334,13 @@ pub fn check_reason<'a>(
 }
 
 /// Whether the model was good enough when it was trained.
-fn check_score(spec: &ReleaseSpec) -> Result<(), Refusal> {
+fn check_score(spec: &ReleaseSpec) -> Result<(), Rejection> {
     let (model, version) = (&spec.request.model, spec.request.version);
     let threshold = &spec.threshold;
     let other =
         "for a model that is judged by something else: --override metric='rmse<=3.5' --reason WHY";
     let Some(score) = &spec.request.score else {
-        return Err(Refusal::refused(format!(
+        return Err(Rejection::refused(format!(
             "{model} v{version} needs {threshold}, and the run that trained it logged no {}",
             threshold.metric
         ))
@@ -341,7 +353,7 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Refusal> {
     if let Some(flaw) = &score.flaw
         && is_accuracy(&score.metric)
     {
-        return Err(Refusal::refused(format!("{model} v{version} {flaw}"))
+        return Err(Rejection::refused(format!("{model} v{version} {flaw}"))
             .allowed("an accuracy above the share of the largest class, and a recall above 0 for every class")
             .hint(
                 "train a better version, or judge it by a metric that suits rare classes: \
@@ -351,7 +363,7 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Refusal> {
     if threshold.is_met_by(score.value) {
         return Ok(());
     }
-    Err(Refusal::refused(format!(
+    Err(Rejection::refused(format!(
         "{model} v{version} has {} {}, and needs {threshold}",
         score.metric, score.value
     ))
@@ -363,46 +375,46 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Refusal> {
 }
 
 /// Whether a policy of serving could be kept.
-pub fn check_policy(policy: &ServingPolicy) -> Result<(), Refusal> {
+pub fn check_policy(policy: &ServingPolicy) -> Result<(), Rejection> {
     let is_known = |framework: &str| framework == ANY_FRAMEWORK || FRAMEWORKS.contains(&framework);
     if let Some(unknown) = policy.images.keys().find(|name| !is_known(name)) {
         return Err(
-            Refusal::invalid(format!("no model is of framework {unknown:?}"))
+            Rejection::invalid(format!("no model is of framework {unknown:?}"))
                 .allowed(format!("{}, {ANY_FRAMEWORK}", FRAMEWORKS.join(", "))),
         );
     }
-    if let Some(image) = policy.images.values().find(|image| !is_name(image)) {
-        return Err(Refusal::invalid(format!("{image:?} names no image"))
+    if let Some(image) = policy.images.values().find(|image| !is_image_name(image)) {
+        return Err(Rejection::invalid(format!("{image:?} names no image"))
             .allowed("such as registry.example/team/image@sha256:…"));
     }
-    let is_possible = policy.replicas >= 1
+    let is_valid = policy.replicas >= 1
         && policy.replicas <= policy.most_replicas
-        && policy.most_replicas <= MOST_REPLICAS
+        && policy.most_replicas <= MAX_REPLICAS
         && policy.cpu_milli > 0
         && policy.memory_mib > 0
         && (0.0..=1.0).contains(&policy.least_accuracy)
-        && policy.busy_percent <= BUSIEST_PERCENT
-        && (SHORTEST_APPROVAL_MS..=LONGEST_APPROVAL_MS).contains(&policy.approval_within_ms);
-    if is_possible {
+        && policy.busy_percent <= MAX_BUSY_PERCENT
+        && (MIN_APPROVAL_TIMEOUT_MS..=MAX_APPROVAL_TIMEOUT_MS).contains(&policy.approval_within_ms);
+    if is_valid {
         return Ok(());
     }
-    Err(Refusal::invalid("these settings of serving cannot be kept").allowed(format!(
-        "replicas from 1 to max-replicas, those up to {MOST_REPLICAS}; cpu and memory above 0; min-accuracy \
-         from 0 to 1; approval-timeout from 1 min to 30 d; busy from 0 to {BUSIEST_PERCENT} %"
+    Err(Rejection::invalid("these settings of serving cannot be kept").allowed(format!(
+        "replicas from 1 to max-replicas, those up to {MAX_REPLICAS}; cpu and memory above 0; min-accuracy \
+         from 0 to 1; approval-timeout from 1 min to 30 d; busy from 0 to {MAX_BUSY_PERCENT} %"
     )))
 }
 
 /// Busier than that, and requests wait for ever longer.
-const BUSIEST_PERCENT: u32 = 95;
+const MAX_BUSY_PERCENT: u32 = 95;
 /// As far as the state has to know: the grammar is looked at before this, and by who hands it to an engine.
-fn is_name(image: &str) -> bool {
-    (1..=LONGEST_IMAGE_BYTES).contains(&image.len())
+fn is_image_name(image: &str) -> bool {
+    (1..=MAX_IMAGE_BYTES).contains(&image.len())
         && image.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 /// A repository, a tag and a digest at their longest.
-const LONGEST_IMAGE_BYTES: usize = 512;
+const MAX_IMAGE_BYTES: usize = 512;
 /// Each is a run of its own.
-const MOST_REPLICAS: u32 = 1_000;
-const SHORTEST_APPROVAL_MS: u64 = 60 * 1000;
-const LONGEST_APPROVAL_MS: u64 = 30 * 24 * 3_600 * 1000;
+const MAX_REPLICAS: u32 = 1_000;
+const MIN_APPROVAL_TIMEOUT_MS: u64 = 60 * 1000;
+const MAX_APPROVAL_TIMEOUT_MS: u64 = 30 * 24 * 3_600 * 1000;

@@ -1,11 +1,11 @@
 //! A deployment request, and the release specification that it resolves to.
 
-use platform_spec::{ModelName, Override, PoolName, Serving, ServingPart, WorkloadSpec};
+use platform_spec::{ModelName, Override, PoolName, Serving, ServingRole, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Where a served model takes its requests from its own environment.
-const COMMAND: [&str; 3] = ["python", "-m", "engineersofai_platform.server"];
+const SERVER_COMMAND: [&str; 3] = ["python", "-m", "engineersofai_platform.server"];
 /// What tries a model before it is served.
 const VALIDATION_COMMAND: [&str; 3] = ["python", "-m", "engineersofai_platform.server.check"];
 /// Where the files of a model lie beneath the work folder, beside those of the project that trained it.
@@ -13,7 +13,7 @@ pub const MODEL_FOLDER: &str = "platform-model";
 /// The requirements of a model and of what serves it, beneath the work folder.
 pub const REQUIREMENTS_FILE: &str = "platform-requirements.txt";
 /// A model that has not said within this time whether it works never will.
-const VALIDATION_LIMIT_MS: u64 = 30 * 60 * 1000;
+const VALIDATION_TIMEOUT_MS: u64 = 30 * 60 * 1000;
 
 /// How far a release is to go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -145,10 +145,10 @@ impl ReleaseSpec {
             name: format!("validate {} v{version}", self.request.model),
             command: VALIDATION_COMMAND.map(str::to_owned).to_vec(),
             source_sha256: self.request.source_sha256.clone(),
-            time_limit_ms: Some(VALIDATION_LIMIT_MS),
+            time_limit_ms: Some(VALIDATION_TIMEOUT_MS),
             serving: Some(Serving {
                 version,
-                part: ServingPart::Validation,
+                part: ServingRole::Validation,
             }),
             ..self.replica()
         }
@@ -166,7 +166,7 @@ impl ReleaseSpec {
         ];
         WorkloadSpec {
             name: format!("{} v{version}", request.model),
-            command: COMMAND.map(str::to_owned).to_vec(),
+            command: SERVER_COMMAND.map(str::to_owned).to_vec(),
             requirements_path: Some(REQUIREMENTS_FILE.to_owned()),
             environment: environment
                 .map(|(name, value)| (name.to_owned(), value))
@@ -183,7 +183,7 @@ impl ReleaseSpec {
             files_sha256: Some(request.files_sha256.clone()),
             serving: Some(Serving {
                 version,
-                part: ServingPart::Replica,
+                part: ServingRole::Replica,
             }),
             ..WorkloadSpec::plain()
         }
@@ -192,11 +192,11 @@ impl ReleaseSpec {
 
 /// Memory for a replica of a model that was tried with so much. People ask for more than the example at once, and
 /// libraries load parts of themselves late: deep-learning ones with the first large batch.
-pub fn needed_mib(framework: &str, measured_mib: u64) -> u64 {
-    let least_mib = match framework {
+pub fn replica_memory_mib(framework: &str, measured_mib: u64) -> u64 {
+    let min_mib = match framework {
         "pytorch" | "tensorflow" | "transformers" => 1_024,
         _ => 512,
     };
     let margin_mib = (measured_mib / 2).max(256);
-    measured_mib.saturating_add(margin_mib).max(least_mib)
+    measured_mib.saturating_add(margin_mib).max(min_mib)
 }

@@ -42,44 +42,46 @@ const NOT_RECALLS: [&str; 12] = [
     "var",
 ];
 /// Accuracy and baseline may have been computed with different precision.
-const ROUNDING: f64 = 1e-6;
+const TOLERANCE: f64 = 1e-6;
 
 /// On which rows a metric was measured, by its name. The later ones say more of how good a model is: validation rows
 /// have chosen it, test rows have not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rows {
+enum DataSplit {
     Training,
     /// Its name does not say.
-    Unnamed,
+    Unspecified,
     Validation,
     Test,
 }
 
-fn rows(word: &str) -> Option<Rows> {
+fn parse_split(word: &str) -> Option<DataSplit> {
     match word {
-        "train" | "training" => Some(Rows::Training),
-        "val" | "valid" | "validation" | "eval" | "evaluation" | "dev" => Some(Rows::Validation),
-        "test" | "testing" | "holdout" => Some(Rows::Test),
+        "train" | "training" => Some(DataSplit::Training),
+        "val" | "valid" | "validation" | "eval" | "evaluation" | "dev" => {
+            Some(DataSplit::Validation)
+        }
+        "test" | "testing" | "holdout" => Some(DataSplit::Test),
         _ => None,
     }
 }
 
 /// A metric's name in its parts: `val_accuracy`, `accuracy/val` and LightGBM's `valid_0's accuracy` are all the
 /// accuracy on validation rows.
-fn parts(name: &str) -> (Rows, String) {
+fn parse_name(name: &str) -> (DataSplit, String) {
     let lower = name.to_lowercase();
     let mut words: Vec<&str> = lower
-        .split(|letter: char| !letter.is_alphanumeric())
+        .split(|character: char| !character.is_alphanumeric())
         .filter(|word| !word.is_empty())
         .collect();
     // PyTorch Lightning's name for the mean over an epoch.
     if words.len() > 1 && words.last() == Some(&"epoch") {
         words.pop();
     }
-    let Some(at) = words.iter().position(|word| rows(word).is_some()) else {
-        return (Rows::Unnamed, words.join("_"));
+    let Some(at) = words.iter().position(|word| parse_split(word).is_some()) else {
+        return (DataSplit::Unspecified, words.join("_"));
     };
-    let found = rows(words.remove(at)).unwrap_or(Rows::Unnamed);
+    let found = parse_split(words.remove(at)).unwrap_or(DataSplit::Unspecified);
     // The number of a set of rows: `valid_0's`, `validation_1-`.
     if words
         .get(at)
@@ -95,26 +97,26 @@ fn parts(name: &str) -> (Rows, String) {
 
 /// Whether a metric is an accuracy, on whichever rows.
 pub fn is_accuracy(name: &str) -> bool {
-    ACCURACIES.contains(&parts(name).1.as_str())
+    ACCURACIES.contains(&parse_name(name).1.as_str())
 }
 
 /// What a model is judged by: of the last values of its metrics that the threshold may mean, one on test rows, else one
 /// on validation rows, else one that does not say; of several sets of rows the worst. A threshold whose metric names its
 /// rows itself means that one alone.
-pub fn judged_by<'a>(
+pub fn select_score<'a>(
     threshold: &Threshold,
     metrics: impl Iterator<Item = (&'a str, f64)>,
 ) -> Option<Score> {
-    let (asked_rows, asked) = parts(&threshold.metric);
-    let is_accuracy = ACCURACIES.contains(&asked.as_str());
-    let means = |name: &str| {
-        let (found, metric) = parts(name);
-        let is_same = metric == asked || is_accuracy && ACCURACIES.contains(&metric.as_str());
-        let is_meant = match asked_rows {
-            Rows::Unnamed => found != Rows::Training && is_same,
+    let (requested_split, requested) = parse_name(&threshold.metric);
+    let is_accuracy = ACCURACIES.contains(&requested.as_str());
+    let matching_split = |name: &str| {
+        let (found, metric) = parse_name(name);
+        let is_same = metric == requested || is_accuracy && ACCURACIES.contains(&metric.as_str());
+        let is_match = match requested_split {
+            DataSplit::Unspecified => found != DataSplit::Training && is_same,
             _ => name == threshold.metric,
         };
-        is_meant.then_some(found)
+        is_match.then_some(found)
     };
     // Accuracy is a part of one. Who logs 91.2 means hundredths.
     let in_percent = is_accuracy && threshold.bound <= 1.0;
@@ -130,9 +132,10 @@ pub fn judged_by<'a>(
         _ => value,
     };
     metrics
-        .filter_map(|(name, value)| Some((means(name)?, name, value_of(value))))
-        .max_by(|(rows, _, value), (other_rows, _, other)| {
-            rows.cmp(other_rows)
+        .filter_map(|(name, value)| Some((matching_split(name)?, name, value_of(value))))
+        .max_by(|(split, _, value), (other_split, _, other)| {
+            split
+                .cmp(other_split)
                 .then(badness(*value).total_cmp(&badness(*other)))
         })
         .map(|(_, name, value)| Score {
@@ -149,11 +152,11 @@ pub fn flaw<'a>(metrics: impl Iterator<Item = (&'a str, f64)> + Clone) -> Option
         at_least: true,
         bound: 0.0,
     };
-    let accuracy = judged_by(&any_accuracy, metrics.clone())?;
+    let accuracy = select_score(&any_accuracy, metrics.clone())?;
     let baselines = held_out(metrics.clone(), |name| BASELINES.contains(&name));
     let unbeaten = baselines.into_iter().find_map(|(name, value)| {
         let share = if value > 1.0 { value / 100.0 } else { value };
-        (accuracy.value <= share + ROUNDING).then(|| {
+        (accuracy.value <= share + TOLERANCE).then(|| {
             format!(
                 "is no better than always predicting the largest class ({} {:.4}, {name} {share:.4})",
                 accuracy.metric, accuracy.value
@@ -175,14 +178,14 @@ fn held_out<'a>(
     metrics: impl Iterator<Item = (&'a str, f64)>,
     matches: impl Fn(&str) -> bool,
 ) -> Vec<(&'a str, f64)> {
-    let mut by_rows: BTreeMap<Rows, Vec<_>> = BTreeMap::new();
+    let mut by_split: BTreeMap<DataSplit, Vec<_>> = BTreeMap::new();
     for (name, value) in metrics {
-        let (rows, metric) = parts(name);
-        if rows != Rows::Training && matches(&metric) {
-            by_rows.entry(rows).or_default().push((name, value));
+        let (split, metric) = parse_name(name);
+        if split != DataSplit::Training && matches(&metric) {
+            by_split.entry(split).or_default().push((name, value));
         }
     }
-    by_rows.into_values().next_back().unwrap_or_default()
+    by_split.into_values().next_back().unwrap_or_default()
 }
 
 /// The metric by which models are judged unless another is named.
@@ -200,8 +203,8 @@ mod tests {
         }
     }
 
-    fn judged(threshold: &Threshold, metrics: &[(&str, f64)]) -> Option<(String, f64)> {
-        let score = judged_by(threshold, metrics.iter().copied())?;
+    fn selected(threshold: &Threshold, metrics: &[(&str, f64)]) -> Option<(String, f64)> {
+        let score = select_score(threshold, metrics.iter().copied())?;
         Some((score.metric, score.value))
     }
 
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_measured_on_other_rows_than_those_of_the_training_counts() {
+    fn prefers_held_out_metrics() {
         let accuracy = threshold("accuracy", true, 0.75);
         let loss = threshold("loss", false, 0.5);
         let keras = [
@@ -236,7 +239,7 @@ mod tests {
             ("val_accuracy", 0.31),
             ("val_loss", 4.2),
         ];
-        for (asked, metrics, expected) in [
+        for (requested, metrics, expected) in [
             (&accuracy, &keras[..], Some(("val_accuracy", 0.31))),
             (&loss, &keras, Some(("val_loss", 4.2))),
             (
@@ -313,19 +316,23 @@ mod tests {
             ),
         ] {
             let expected = expected.map(|(metric, value): (&str, f64)| (metric.to_owned(), value));
-            assert_eq!(judged(asked, metrics), expected, "{asked} of {metrics:?}");
+            assert_eq!(
+                selected(requested, metrics),
+                expected,
+                "{requested} of {metrics:?}"
+            );
         }
     }
 
     #[test]
-    fn what_is_no_number_never_passes() {
+    fn non_finite_metric_never_passes() {
         for at_least in [true, false] {
-            let asked = threshold("accuracy", at_least, 0.75);
-            for odd in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
-                let metrics = [("valid_0-accuracy", 0.75), ("valid_1-accuracy", odd)];
-                let (metric, value) = judged(&asked, &metrics).expect("there is one");
+            let requested = threshold("accuracy", at_least, 0.75);
+            for non_finite in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
+                let metrics = [("valid_0-accuracy", 0.75), ("valid_1-accuracy", non_finite)];
+                let (metric, value) = selected(&requested, &metrics).expect("there is one");
                 assert_eq!(metric, "valid_1-accuracy");
-                assert!(!asked.is_met_by(value), "{value}");
+                assert!(!requested.is_met_by(value), "{value}");
             }
         }
     }

@@ -1,49 +1,51 @@
 //! What an array may be: how many elements, how many at once, and what a sweep may give them.
 
-use super::validation::{self, MOST_SPEC_BYTES};
-use crate::error::{Refusal, ensure};
-use platform_spec::{ArrayRequest, IndexRange, Parameter, WorkloadSpec};
+use super::validation::{self, MAX_SPEC_BYTES};
+use crate::error::{Rejection, ensure};
+use platform_spec::{ArrayRequest, IndexRange, SweepParameter, WorkloadSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Elements of one array at most: one log entry makes them all, and one look shows them.
-pub const MOST_ELEMENTS: u64 = 10_000;
+pub const MAX_ELEMENTS: u64 = 10_000;
 /// Bytes of a specification times elements at most, for a snapshot holds every run in full.
-const MOST_ARRAY_BYTES: u64 = 64 * 1024 * 1024;
+const MAX_ARRAY_BYTES: u64 = 64 * 1024 * 1024;
 /// Bytes of all that a sweep gives at most: they travel in one log entry.
-const MOST_PARAMETER_BYTES: usize = 1024 * 1024;
-const MOST_PARAMETERS: usize = 100;
-const LONGEST_PARAMETER_NAME: usize = 64;
+const MAX_PARAMETER_BYTES: usize = 1024 * 1024;
+const MAX_PARAMETERS: usize = 100;
+const MAX_PARAMETER_NAME_BYTES: usize = 64;
 
 /// Index and parameters of each element, in order.
-pub type Elements = Vec<(u32, BTreeMap<String, Parameter>)>;
+pub type Elements = Vec<(u32, BTreeMap<String, SweepParameter>)>;
 
 /// The elements of an array; or why there can be no such array.
-pub fn elements(request: &ArrayRequest) -> Result<Elements, Refusal> {
+pub fn elements(request: &ArrayRequest) -> Result<Elements, Rejection> {
     ensure(request.most_alive != Some(0), || {
-        Refusal::invalid("with 0 elements at once the array would never start")
+        Rejection::invalid("with 0 elements at once the array would never start")
             .allowed("at least 1")
             .hint("as in --array 0-99%8, which runs 8 at once; leave %N out for no limit")
     })?;
     check_ranges(&request.indexes)?;
-    let swept = request.parameters.len() as u64;
-    let named: u64 = request.indexes.iter().map(|range| range.len()).sum();
+    let set_count = request.parameters.len() as u64;
+    let index_count: u64 = request.indexes.iter().map(|range| range.len()).sum();
     let count = if request.indexes.is_empty() {
-        swept
+        set_count
     } else {
-        named
+        index_count
     };
-    if count == 0 || count > MOST_ELEMENTS {
-        return Err(Refusal::invalid(format!("{count} elements are asked for"))
-            .allowed(format!("1 to {MOST_ELEMENTS}"))
-            .hint(if swept > 0 {
-                "sweep fewer values, or draw some of them: --sweep-mode random --samples N"
-            } else {
-                "let each element do more, or submit several arrays"
-            }));
+    if count == 0 || count > MAX_ELEMENTS {
+        return Err(
+            Rejection::invalid(format!("{count} elements are asked for"))
+                .allowed(format!("1 to {MAX_ELEMENTS}"))
+                .hint(if set_count > 0 {
+                    "sweep fewer values, or draw some of them: --sweep-mode random --samples N"
+                } else {
+                    "let each element do more, or submit several arrays"
+                }),
+        );
     }
-    if swept > 0 && swept != count {
-        return Err(Refusal::invalid(format!(
-            "{count} elements are asked for, with {swept} sets of parameters"
+    if set_count > 0 && set_count != count {
+        return Err(Rejection::invalid(format!(
+            "{count} elements are asked for, with {set_count} sets of parameters"
         ))
         .allowed("as many of the one as of the other"));
     }
@@ -58,9 +60,11 @@ pub fn elements(request: &ArrayRequest) -> Result<Elements, Refusal> {
             .collect()
     };
     let mut seen = BTreeSet::new();
-    if let Some(twice) = indexes.iter().find(|index| !seen.insert(**index)) {
-        return Err(Refusal::invalid(format!("index {twice} is named twice"))
-            .allowed("each index once, as in 0-9,20"));
+    if let Some(duplicate) = indexes.iter().find(|index| !seen.insert(**index)) {
+        return Err(
+            Rejection::invalid(format!("index {duplicate} is named twice"))
+                .allowed("each index once, as in 0-9,20"),
+        );
     }
     let mut parameters = request.parameters.iter();
     Ok(indexes
@@ -69,44 +73,47 @@ pub fn elements(request: &ArrayRequest) -> Result<Elements, Refusal> {
         .collect())
 }
 
-fn check_ranges(ranges: &[IndexRange]) -> Result<(), Refusal> {
+fn check_ranges(ranges: &[IndexRange]) -> Result<(), Rejection> {
     for range in ranges {
         if range.step == 0 {
-            return Err(Refusal::invalid(format!("the step of {range} is 0"))
+            return Err(Rejection::invalid(format!("the step of {range} is 0"))
                 .allowed("a step of at least 1, as in 0-10:2"));
         }
         if range.is_empty() {
-            return Err(Refusal::invalid(format!("the range {range} is empty"))
+            return Err(Rejection::invalid(format!("the range {range} is empty"))
                 .allowed("the smaller index first, as in 0-99"));
         }
     }
     Ok(())
 }
 
-fn check_parameters(sets: &[BTreeMap<String, Parameter>]) -> Result<(), Refusal> {
+fn check_parameters(sets: &[BTreeMap<String, SweepParameter>]) -> Result<(), Rejection> {
     let Some(first) = sets.first() else {
         return Ok(());
     };
-    ensure((1..=MOST_PARAMETERS).contains(&first.len()), || {
-        Refusal::invalid(format!("{} parameters are swept", first.len()))
-            .allowed(format!("1 to {MOST_PARAMETERS}"))
+    ensure((1..=MAX_PARAMETERS).contains(&first.len()), || {
+        Rejection::invalid(format!("{} parameters are swept", first.len()))
+            .allowed(format!("1 to {MAX_PARAMETERS}"))
     })?;
-    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     for name in first.keys() {
-        let begins = name
+        let valid_start = name
             .bytes()
             .next()
             .is_some_and(|first| !first.is_ascii_digit());
-        let is_short = name.len() <= LONGEST_PARAMETER_NAME;
-        ensure(begins && is_short && name.bytes().all(is_letter), || {
-            Refusal::invalid(format!("parameter {name:?} is not valid")).allowed(format!(
-                "1 to {LONGEST_PARAMETER_NAME} letters, digits, '_', '.' and '-', not beginning with a digit"
+        let is_short = name.len() <= MAX_PARAMETER_NAME_BYTES;
+        ensure(
+            valid_start && is_short && name.bytes().all(is_name_byte),
+            || {
+                Rejection::invalid(format!("parameter {name:?} is not valid")).allowed(format!(
+                "1 to {MAX_PARAMETER_NAME_BYTES} letters, digits, '_', '.' and '-', not beginning with a digit"
             ))
-        })?;
+            },
+        )?;
     }
     if let Some(other) = sets.iter().find(|set| !set.keys().eq(first.keys())) {
         return Err(
-            Refusal::invalid("the elements of the sweep have different parameters").allowed(
+            Rejection::invalid("the elements of the sweep have different parameters").allowed(
                 format!(
                     "the same for each: {}, not {}",
                     list(first.keys()),
@@ -120,15 +127,15 @@ fn check_parameters(sets: &[BTreeMap<String, Parameter>]) -> Result<(), Refusal>
         .flatten()
         .map(|(name, value)| name.len() + value.as_str().len())
         .sum();
-    ensure(bytes <= MOST_PARAMETER_BYTES, || {
-        Refusal::invalid(format!("the parameters of the sweep take {bytes} bytes"))
-            .allowed(format!("at most {MOST_PARAMETER_BYTES} bytes"))
+    ensure(bytes <= MAX_PARAMETER_BYTES, || {
+        Rejection::invalid(format!("the parameters of the sweep take {bytes} bytes"))
+            .allowed(format!("at most {MAX_PARAMETER_BYTES} bytes"))
             .hint("put large values in files of the working folder and sweep their names")
     })?;
-    let holds_nul =
-        |value: &Parameter| matches!(value, Parameter::Text(text) if text.contains('\0'));
-    if let Some((name, _)) = sets.iter().flatten().find(|(_, value)| holds_nul(value)) {
-        return Err(Refusal::invalid(format!(
+    let has_nul =
+        |value: &SweepParameter| matches!(value, SweepParameter::Text(text) if text.contains('\0'));
+    if let Some((name, _)) = sets.iter().flatten().find(|(_, value)| has_nul(value)) {
+        return Err(Rejection::invalid(format!(
             "a value of parameter {name:?} holds a NUL byte"
         )));
     }
@@ -142,25 +149,25 @@ fn list<'a>(names: impl Iterator<Item = &'a String>) -> String {
 /// Refuses what would make every snapshot too large, and commands that become so once filled in.
 pub fn check_size(
     spec: &WorkloadSpec,
-    elements: &[(u32, BTreeMap<String, Parameter>)],
-) -> Result<(), Refusal> {
-    let own = validation::spec_bytes(spec) as u64;
-    let bytes = own.saturating_mul(elements.len() as u64);
-    if bytes > MOST_ARRAY_BYTES {
-        return Err(Refusal::invalid(format!(
-            "{} elements of a specification of {own} bytes take {bytes} bytes",
+    elements: &[(u32, BTreeMap<String, SweepParameter>)],
+) -> Result<(), Rejection> {
+    let spec_bytes = validation::spec_bytes(spec) as u64;
+    let bytes = spec_bytes.saturating_mul(elements.len() as u64);
+    if bytes > MAX_ARRAY_BYTES {
+        return Err(Rejection::invalid(format!(
+            "{} elements of a specification of {spec_bytes} bytes take {bytes} bytes",
             elements.len()
         ))
-        .allowed(format!("at most {MOST_ARRAY_BYTES} bytes"))
+        .allowed(format!("at most {MAX_ARRAY_BYTES} bytes"))
         .hint("put large values in a file of the working folder"));
     }
     for (index, parameters) in elements {
         let filled = spec.command_bytes_with(parameters);
-        if filled > MOST_SPEC_BYTES {
-            return Err(Refusal::invalid(format!(
+        if filled > MAX_SPEC_BYTES {
+            return Err(Rejection::invalid(format!(
                 "the command of element {index} takes {filled} bytes once its parameters are filled in"
             ))
-            .allowed(format!("at most {} bytes", MOST_SPEC_BYTES)));
+            .allowed(format!("at most {} bytes", MAX_SPEC_BYTES)));
         }
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! Whether a member fits a node: an empty one (can it ever run?) or as it is now (can it run here?).
 
-use crate::error::Refusal;
+use crate::error::Rejection;
 use crate::format::gpus;
 use crate::hardware::{DeviceDescription, NodeDescription};
-use platform_spec::{MemberDemand, Policy, PoolName, WorkloadSpec};
+use platform_spec::{Policy, PoolName, RankDemand, WorkloadSpec};
 
 /// The first thing a node lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +28,7 @@ pub enum Shortfall {
 
 impl Shortfall {
     /// In words, for counts of nodes.
-    pub fn words(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::NotReady => "not ready (cordoned, draining, lost or unfit)",
             Self::Runtime => "runtime not offered",
@@ -45,7 +45,7 @@ impl Shortfall {
 /// Whether a rank fits a node, given which devices are free and how much CPU and memory is reserved.
 pub fn fits(
     description: &NodeDescription,
-    demand: &MemberDemand,
+    demand: &RankDemand,
     is_free: impl Fn(usize) -> bool,
     cpu_reserved_milli: u64,
     memory_reserved_mib: u64,
@@ -54,19 +54,19 @@ pub fn fits(
         return Err(Shortfall::Runtime);
     }
     if demand.devices > 0 {
-        let (mut of_model, mut large_enough, mut free) = (0, 0, 0);
+        let (mut matching, mut large_enough, mut free) = (0, 0, 0);
         for (position, device) in description.devices.iter().enumerate() {
             if !demand.accepts(&device.model) {
                 continue;
             }
-            of_model += 1;
-            if demand.memory_on(device.memory_mib) > demand.memory_given_out(device.memory_mib) {
+            matching += 1;
+            if demand.memory_on(device.memory_mib) > demand.allocatable_memory(device.memory_mib) {
                 continue;
             }
             large_enough += 1;
             free += u32::from(is_free(position));
         }
-        if of_model == 0 {
+        if matching == 0 {
             return Err(Shortfall::Model);
         }
         if large_enough == 0 {
@@ -90,82 +90,87 @@ pub fn fits(
 pub fn check_ever_fits(
     policy: &Policy,
     pool: &PoolName,
-    makes: &[(&NodeDescription, u32)],
+    shapes: &[(&NodeDescription, u32)],
     spec: &WorkloadSpec,
-    demand: &MemberDemand,
-) -> Result<(), Refusal> {
+    demand: &RankDemand,
+) -> Result<(), Rejection> {
     let mut fitting = 0_u32;
-    let mut worst: Vec<Shortfall> = Vec::new();
-    for (make, count) in makes {
-        match fits(make, demand, |_| true, 0, 0) {
+    let mut shortfalls: Vec<Shortfall> = Vec::new();
+    for (shape, count) in shapes {
+        match fits(shape, demand, |_| true, 0, 0) {
             Ok(()) => fitting = fitting.saturating_add(*count),
-            Err(shortfall) => worst.push(shortfall),
+            Err(shortfall) => shortfalls.push(shortfall),
         }
     }
     if fitting >= spec.nodes {
         return Ok(());
     }
     if fitting > 0 {
-        return Err(Refusal::refused(format!(
+        return Err(Rejection::refused(format!(
             "{} nodes are asked for, and pool {pool} has {fitting} that can hold a member",
             spec.nodes
         ))
         .allowed(format!("up to --nodes {fitting}")));
     }
     // The last shortfall in the order of checks came closest to fitting: speak of that one.
-    let closest = worst.iter().max().copied().unwrap_or(Shortfall::Devices);
+    let closest = shortfalls
+        .iter()
+        .max()
+        .copied()
+        .unwrap_or(Shortfall::Devices);
     // Releases, and runs that name several pools, keep a refusal's words in the state: theirs stay as they are.
-    let keeps_words = spec.serving.is_some() || !spec.fallback_pools.is_empty();
+    let is_message_stored = spec.serving.is_some() || !spec.fallback_pools.is_empty();
     let would_fit = |runtime| {
-        let demand = MemberDemand {
+        let demand = RankDemand {
             runtime,
             ..demand.clone()
         };
-        let mut makes = makes.iter();
-        makes.any(|(make, _)| fits(make, &demand, |_| true, 0, 0).is_ok())
+        let mut shapes = shapes.iter();
+        shapes.any(|(shape, _)| fits(shape, &demand, |_| true, 0, 0).is_ok())
     };
     if closest > Shortfall::Runtime
-        && !keeps_words
+        && !is_message_stored
         && ["process", "docker"].into_iter().any(would_fit)
     {
-        return Err(Refusal::refused(format!(
+        return Err(Rejection::refused(format!(
             "no node of pool {pool} that could hold it offers the {} runtime",
             demand.runtime
         ))
-        .hint(without_its_runtime(policy, makes, spec)));
+        .hint(missing_runtime_hint(policy, shapes, spec)));
     }
     let matching = || {
-        makes
+        shapes
             .iter()
-            .flat_map(|(make, _)| &make.devices)
+            .flat_map(|(shape, _)| &shape.devices)
             .filter(|device| demand.accepts(&device.model))
     };
     Err(match closest {
-        Shortfall::Runtime | Shortfall::NotReady => Refusal::refused(format!(
+        Shortfall::Runtime | Shortfall::NotReady => Rejection::refused(format!(
             "no node of pool {pool} offers the {} runtime",
             demand.runtime
         ))
-        .hint(without_its_runtime(policy, makes, spec)),
-        Shortfall::Model => Refusal::refused(format!("pool {pool} has no GPUs"))
+        .hint(missing_runtime_hint(policy, shapes, spec)),
+        Shortfall::Model => Rejection::refused(format!("pool {pool} has no GPUs"))
             .allowed("--gpus 0")
             .hint("choose a pool with GPUs: platform pools list"),
         Shortfall::DeviceMemory => too_much_memory(pool, demand, matching()),
         Shortfall::Devices | Shortfall::DriverReserve => {
-            let largest = makes
+            let largest = shapes
                 .iter()
-                .map(|(make, _)| {
-                    make.devices
+                .map(|(shape, _)| {
+                    shape
+                        .devices
                         .iter()
                         .filter(|device| {
                             demand.accepts(&device.model)
                                 && demand.memory_on(device.memory_mib)
-                                    <= demand.memory_given_out(device.memory_mib)
+                                    <= demand.allocatable_memory(device.memory_mib)
                         })
                         .count()
                 })
                 .max()
                 .unwrap_or(0);
-            Refusal::refused(format!(
+            Rejection::refused(format!(
                 "{} GPUs on one node are asked for, and the largest node of pool {pool} has {largest} that match",
                 gpus(demand.gpu_milli())
             ))
@@ -173,12 +178,12 @@ pub fn check_ever_fits(
             .hint("ask for less, or for several nodes with --nodes N")
         }
         Shortfall::Cpu => {
-            let largest = makes
+            let largest = shapes
                 .iter()
-                .map(|(make, _)| make.cpu_milli)
+                .map(|(shape, _)| shape.cpu_milli)
                 .max()
                 .unwrap_or(0);
-            Refusal::refused(format!(
+            Rejection::refused(format!(
                 "{} CPUs are asked for, and the largest node of pool {pool} has {}",
                 gpus(demand.cpu_milli),
                 gpus(largest)
@@ -186,12 +191,12 @@ pub fn check_ever_fits(
             .allowed(format!("up to --cpus {}", gpus(largest)))
         }
         Shortfall::Memory => {
-            let largest = makes
+            let largest = shapes
                 .iter()
-                .map(|(make, _)| make.memory_mib)
+                .map(|(shape, _)| shape.memory_mib)
                 .max()
                 .unwrap_or(0);
-            Refusal::refused(format!(
+            Rejection::refused(format!(
                 "{} MiB of memory are asked for, and the largest node of pool {pool} has {largest} MiB",
                 demand.memory_mib
             ))
@@ -201,14 +206,14 @@ pub fn check_ever_fits(
 }
 
 /// What to do where no node of a pool offers the runtime that a run wants.
-fn without_its_runtime(
+fn missing_runtime_hint(
     policy: &Policy,
-    makes: &[(&NodeDescription, u32)],
+    shapes: &[(&NodeDescription, u32)],
     spec: &WorkloadSpec,
 ) -> &'static str {
     let offers = |runtime: &str| {
-        let mut makes = makes.iter();
-        makes.any(|(make, _)| make.runtimes.contains(runtime))
+        let mut shapes = shapes.iter();
+        shapes.any(|(shape, _)| shape.runtimes.contains(runtime))
     };
     match (&spec.serving, &spec.image) {
         (Some(_), None) => {
@@ -234,27 +239,29 @@ fn without_its_runtime(
 /// The refusal of more memory of each device than any of these gives out.
 fn too_much_memory<'a>(
     pool: &PoolName,
-    demand: &MemberDemand,
+    demand: &RankDemand,
     matching: impl Iterator<Item = &'a DeviceDescription>,
-) -> Refusal {
+) -> Rejection {
     let largest_mib = matching.map(|device| device.memory_mib).max().unwrap_or(0);
-    let given_out_mib = demand.memory_given_out(largest_mib);
-    let asked = match demand.gpu_memory_mib {
-        Some(asked_mib) => format!("{asked_mib} MiB of GPU memory are asked for"),
+    let allocatable_mib = demand.allocatable_memory(largest_mib);
+    let requested = match demand.gpu_memory_mib {
+        Some(requested_mib) => format!("{requested_mib} MiB of GPU memory are asked for"),
         None => "a part of a GPU is asked for".to_owned(),
     };
     let largest = format!("the largest GPU of pool {pool} has {largest_mib} MiB");
-    if given_out_mib == largest_mib {
-        return Refusal::refused(format!("{asked}, and {largest}"))
+    if allocatable_mib == largest_mib {
+        return Rejection::refused(format!("{requested}, and {largest}"))
             .allowed(format!("up to --gpu-memory {largest_mib}M"));
     }
-    let refusal = Refusal::refused(format!(
-        "{asked}, and {largest}, of which {} MiB are kept for the driver where runs share it",
+    let rejection = Rejection::refused(format!(
+        "{requested}, and {largest}, of which {} MiB are kept for the driver where runs share it",
         demand.gpu_memory_reserve_mib
     ));
-    let whole = "a whole GPU, and all of its memory, with --gpus 1";
-    match given_out_mib {
-        0 => refusal.allowed(whole),
-        _ => refusal.allowed(format!("up to --gpu-memory {given_out_mib}M, or {whole}")),
+    let full_gpu = "a whole GPU, and all of its memory, with --gpus 1";
+    match allocatable_mib {
+        0 => rejection.allowed(full_gpu),
+        _ => rejection.allowed(format!(
+            "up to --gpu-memory {allocatable_mib}M, or {full_gpu}"
+        )),
     }
 }

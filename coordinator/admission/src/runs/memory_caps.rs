@@ -1,11 +1,11 @@
 //! A model's GPU memory caps: per device, and in total over its live runs.
 
-use crate::error::Refusal;
+use crate::error::Rejection;
 use crate::hardware::NodeDescription;
-use platform_spec::{MemberDemand, Policy, WorkloadSpec};
+use platform_spec::{Policy, RankDemand, WorkloadSpec};
 
 /// The caps in sum that bind a run: that of its model and those of every `prefix*` it begins with.
-pub fn gpu_memory_sums<'a>(
+pub fn total_memory_caps<'a>(
     policy: &'a Policy,
     spec: &'a WorkloadSpec,
 ) -> impl Iterator<Item = (&'a str, u64)> {
@@ -23,18 +23,18 @@ pub fn gpu_memory_sums<'a>(
 }
 
 /// The least memory that the whole run can take of devices like these; nothing without devices.
-pub fn least_memory_mib<'a>(
-    makes: impl Iterator<Item = &'a NodeDescription>,
+pub fn min_memory_mib<'a>(
+    shapes: impl Iterator<Item = &'a NodeDescription>,
     spec: &WorkloadSpec,
-    demand: &MemberDemand,
+    demand: &RankDemand,
 ) -> u64 {
-    let of_one = makes
-        .flat_map(|make| &make.devices)
+    let per_device = shapes
+        .flat_map(|shape| &shape.devices)
         .filter(|device| demand.accepts(&device.model))
         .map(|device| demand.memory_on(device.memory_mib))
         .min()
         .unwrap_or(0);
-    of_one
+    per_device
         .saturating_mul(demand.devices.into())
         .saturating_mul(spec.nodes.into())
 }
@@ -42,37 +42,37 @@ pub fn least_memory_mib<'a>(
 /// Refuses a run that alone would pass a cap in sum: it could never start.
 pub fn check<'a>(
     policy: &Policy,
-    makes: impl Iterator<Item = &'a NodeDescription>,
+    shapes: impl Iterator<Item = &'a NodeDescription>,
     spec: &WorkloadSpec,
-    demand: &MemberDemand,
-) -> Result<(), Refusal> {
+    demand: &RankDemand,
+) -> Result<(), Rejection> {
     if policy.gpu_memory_cap_sums_mib.is_empty() {
         return Ok(());
     }
-    let least_mib = least_memory_mib(makes, spec, demand);
+    let min_mib = min_memory_mib(shapes, spec, demand);
     let Some((pattern, cap_mib)) =
-        gpu_memory_sums(policy, spec).find(|(_, cap_mib)| least_mib > *cap_mib)
+        total_memory_caps(policy, spec).find(|(_, cap_mib)| min_mib > *cap_mib)
     else {
         return Ok(());
     };
     let devices = u64::from(demand.devices).saturating_mul(spec.nodes.into());
-    let each_mib = cap_mib / devices.max(1);
-    Err(Refusal::refused(format!(
-        "models {pattern} may hold {cap_mib} MiB of GPU memory in sum, and this run alone takes at least {least_mib} MiB"
+    let per_device_mib = cap_mib / devices.max(1);
+    Err(Rejection::refused(format!(
+        "models {pattern} may hold {cap_mib} MiB of GPU memory in sum, and this run alone takes at least {min_mib} MiB"
     ))
     .allowed(format!("up to {cap_mib} MiB for the whole run"))
     .hint(format!(
-        "ask for fewer GPUs, or for less of each, as in: --gpu-memory {each_mib}M"
+        "ask for fewer GPUs, or for less of each, as in: --gpu-memory {per_device_mib}M"
     )))
 }
 
 /// A model's cap binds what is asked, and also what would be given when nothing is asked.
 pub(super) fn resolve_memory_cap(
     policy: &Policy,
-    makes: &[(&NodeDescription, u32)],
+    shapes: &[(&NodeDescription, u32)],
     spec: &mut WorkloadSpec,
     defaulted: &mut Vec<String>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let Some((model, cap)) = spec
         .model
         .as_ref()
@@ -81,7 +81,7 @@ pub(super) fn resolve_memory_cap(
         return Ok(());
     };
     // What it would have without the cap.
-    let demand = MemberDemand {
+    let demand = RankDemand {
         gpu_memory_ceiling_mib: None,
         ..policy.demand(spec)
     };
@@ -89,8 +89,8 @@ pub(super) fn resolve_memory_cap(
         return Ok(());
     }
     match spec.gpu_memory_mib {
-        Some(asked) if asked > cap => Err(Refusal::refused(format!(
-            "model {model} may use at most {cap} MiB of each GPU, and {asked} MiB are asked for"
+        Some(requested) if requested > cap => Err(Rejection::refused(format!(
+            "model {model} may use at most {cap} MiB of each GPU, and {requested} MiB are asked for"
         ))
         .allowed(format!("up to {cap} MiB"))
         .hint(format!("add --gpu-memory {cap}M"))),
@@ -99,14 +99,14 @@ pub(super) fn resolve_memory_cap(
         None if !spec.fallback_pools.is_empty() => Ok(()),
         Some(_) => Ok(()),
         None => {
-            let dearest = makes
+            let max_mib = shapes
                 .iter()
-                .flat_map(|(make, _)| &make.devices)
+                .flat_map(|(shape, _)| &shape.devices)
                 .filter(|device| demand.accepts(&device.model))
                 .map(|device| demand.memory_on(device.memory_mib))
                 .max()
                 .unwrap_or(0);
-            if dearest > cap {
+            if max_mib > cap {
                 spec.gpu_memory_mib = Some(cap);
                 defaulted.push("gpu_memory_mib".to_owned());
             }

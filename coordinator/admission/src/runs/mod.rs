@@ -12,8 +12,8 @@ mod tags;
 mod validation;
 
 pub use fit::{Shortfall, fits};
-pub use memory_caps::{gpu_memory_sums, least_memory_mib};
+pub use memory_caps::{min_memory_mib, total_memory_caps};
 pub use nodes::{default_gpus, never_fits};
-pub use pools::{Admitted, unknown_pool};
+pub use pools::{AdmittedRun, unknown_pool};
 pub use resolve::resolve;
 pub use validation::{check_image, check_package_index};

@@ -2,57 +2,57 @@
 //! could ever hold it.
 
 use super::fit;
-use crate::context::Surroundings;
-use crate::error::Refusal;
+use crate::context::AdmissionContext;
+use crate::error::Rejection;
 use crate::format::list;
 use crate::hardware::NodeDescription;
-use platform_spec::{MemberDemand, PoolName, WorkloadSpec, is_of_model};
+use platform_spec::{PoolName, RankDemand, WorkloadSpec, matches_gpu_model};
 use std::collections::BTreeSet;
 
 /// The makes of a pool's nodes, each with how many there are.
-pub(super) fn makes_of<'a>(
-    around: Surroundings<'a>,
+pub(super) fn pool_shapes<'a>(
+    context: AdmissionContext<'a>,
     pool: &PoolName,
 ) -> Vec<(&'a NodeDescription, u32)> {
-    let makes = around.makes.get(pool).into_iter().flatten();
-    makes.map(|(make, count)| (&**make, *count)).collect()
+    let shapes = context.shapes.get(pool).into_iter().flatten();
+    shapes.map(|(shape, count)| (&**shape, *count)).collect()
 }
 
 /// Why the nodes of a waiting run's first pool could never hold it, were they all empty. Admission refuses such a
 /// run, but nodes change while it waits, or join after it.
-pub fn never_fits(around: Surroundings<'_>, spec: &WorkloadSpec) -> Option<Refusal> {
+pub fn never_fits(context: AdmissionContext<'_>, spec: &WorkloadSpec) -> Option<Rejection> {
     let pool = spec.pool.clone().unwrap_or_else(PoolName::default_pool);
-    let makes = makes_of(around, &pool);
-    let demand = around.policy.demand(spec);
-    let mut judged = WorkloadSpec {
+    let shapes = pool_shapes(context, &pool);
+    let demand = context.policy.demand(spec);
+    let mut resolved = WorkloadSpec {
         precedes_nodes: false,
         ..spec.clone()
     };
-    resolve_devices(around, &pool, &makes, &mut judged, &mut Vec::new())
-        .and_then(|()| check_ever_fits(around, &pool, &makes, spec, &demand))
+    resolve_devices(context, &pool, &shapes, &mut resolved, &mut Vec::new())
+        .and_then(|()| check_ever_fits(context, &pool, &shapes, spec, &demand))
         .err()
 }
 
 /// Fills in how many GPUs a run gets, and refuses a kind of GPU that the pool lacks. Before there is any node, only what
 /// the run itself says can be judged: [`default_gpus`] is asked again when the first joins.
 pub(super) fn resolve_devices(
-    around: Surroundings<'_>,
+    context: AdmissionContext<'_>,
     pool: &PoolName,
-    makes: &[(&NodeDescription, u32)],
+    shapes: &[(&NodeDescription, u32)],
     spec: &mut WorkloadSpec,
     defaulted: &mut Vec<String>,
-) -> Result<(), Refusal> {
-    let says_no_number = spec.gpus.is_none() && spec.gpu_share_milli.is_none();
+) -> Result<(), Rejection> {
+    let omits_count = spec.gpus.is_none() && spec.gpu_share_milli.is_none();
     if spec.precedes_nodes {
-        if says_no_number && names_a_kind(spec) {
+        if omits_count && has_gpu_constraints(spec) {
             spec.gpus = Some(1);
             defaulted.push("gpus".to_owned());
         }
-        return check_kind(spec);
+        return check_gpu_constraints(spec);
     }
-    if makes.is_empty() {
-        let served: Vec<&str> = around.makes.keys().map(PoolName::as_str).collect();
-        return Err(Refusal::refused(format!("pool {pool} has no nodes"))
+    if shapes.is_empty() {
+        let served: Vec<&str> = context.shapes.keys().map(PoolName::as_str).collect();
+        return Err(Rejection::refused(format!("pool {pool} has no nodes"))
             .allowed(if served.is_empty() {
                 "no pool has nodes yet".to_owned()
             } else {
@@ -63,23 +63,25 @@ pub(super) fn resolve_devices(
                     + pool.as_str(),
             ));
     }
-    let mut models: Vec<&str> = makes
+    let mut models: Vec<&str> = shapes
         .iter()
-        .flat_map(|(make, _)| &make.devices)
+        .flat_map(|(shape, _)| &shape.devices)
         .map(|device| device.model.as_str())
         .collect();
     models.sort_unstable();
     models.dedup();
-    if says_no_number {
+    if omits_count {
         spec.gpus = Some(default_gpus(&models));
         defaulted.push("gpus".to_owned());
     }
-    check_kind(spec)?;
+    check_gpu_constraints(spec)?;
     if let Some(model) = &spec.gpu_model
-        && !models.iter().any(|present| is_of_model(present, model))
+        && !models
+            .iter()
+            .any(|present| matches_gpu_model(present, model))
     {
         return Err(
-            Refusal::refused(format!("GPU model {model:?} is not in pool {pool}"))
+            Rejection::refused(format!("GPU model {model:?} is not in pool {pool}"))
                 .allowed(list(models))
                 .hint("see the devices with: platform nodes list"),
         );
@@ -92,14 +94,14 @@ pub fn default_gpus<T>(models: &[T]) -> u32 {
     u32::from(!models.is_empty())
 }
 
-fn names_a_kind(spec: &WorkloadSpec) -> bool {
+fn has_gpu_constraints(spec: &WorkloadSpec) -> bool {
     spec.gpu_memory_mib.is_some() || spec.gpu_model.is_some()
 }
 
-fn check_kind(spec: &WorkloadSpec) -> Result<(), Refusal> {
-    if names_a_kind(spec) && spec.demand().devices == 0 {
+fn check_gpu_constraints(spec: &WorkloadSpec) -> Result<(), Rejection> {
+    if has_gpu_constraints(spec) && spec.demand().devices == 0 {
         return Err(
-            Refusal::invalid("a GPU model or GPU memory is asked for, but no GPU")
+            Rejection::invalid("a GPU model or GPU memory is asked for, but no GPU")
                 .allowed("at least one GPU, or neither of the two")
                 .hint("add --gpus 1"),
         );
@@ -109,17 +111,17 @@ fn check_kind(spec: &WorkloadSpec) -> Result<(), Refusal> {
 
 /// The models to which a run is narrowed one after another, where quota is stated by model.
 pub(super) fn models_to_try<'a>(
-    around: Surroundings<'_>,
+    context: AdmissionContext<'_>,
     pool: &PoolName,
-    makes: &'a [(&NodeDescription, u32)],
-    demand: &MemberDemand,
+    shapes: &'a [(&NodeDescription, u32)],
+    demand: &RankDemand,
 ) -> BTreeSet<&'a str> {
-    if demand.devices == 0 || !around.tenants.is_metered_by_model(pool) {
+    if demand.devices == 0 || !context.tenants.has_model_quotas(pool) {
         return BTreeSet::new();
     }
-    makes
+    shapes
         .iter()
-        .flat_map(|(make, _)| &make.devices)
+        .flat_map(|(shape, _)| &shape.devices)
         .map(|device| device.model.as_str())
         .filter(|model| demand.accepts(model))
         .collect()
@@ -129,29 +131,35 @@ pub(super) fn models_to_try<'a>(
 /// the first.
 pub(super) fn check_any<'a>(
     models: BTreeSet<&'a str>,
-    check: impl Fn(&'a str) -> Result<(), Refusal>,
-) -> Result<(), Refusal> {
-    let mut first_refusal = None;
+    check: impl Fn(&'a str) -> Result<(), Rejection>,
+) -> Result<(), Rejection> {
+    let mut first_rejection = None;
     for model in models {
         match check(model) {
             Ok(()) => return Ok(()),
-            Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
+            Err(rejection) => first_rejection = first_rejection.or(Some(rejection)),
         }
     }
-    first_refusal.map_or(Ok(()), Err)
+    first_rejection.map_or(Ok(()), Err)
 }
 
 /// Whether a pool's nodes could ever hold it; where quota is stated by model, on devices of one.
 pub(super) fn check_ever_fits(
-    around: Surroundings<'_>,
+    context: AdmissionContext<'_>,
     pool: &PoolName,
-    makes: &[(&NodeDescription, u32)],
+    shapes: &[(&NodeDescription, u32)],
     spec: &WorkloadSpec,
-    demand: &MemberDemand,
-) -> Result<(), Refusal> {
-    fit::check_ever_fits(around.policy, pool, makes, spec, demand)?;
-    let models = models_to_try(around, pool, makes, demand);
+    demand: &RankDemand,
+) -> Result<(), Rejection> {
+    fit::check_ever_fits(context.policy, pool, shapes, spec, demand)?;
+    let models = models_to_try(context, pool, shapes, demand);
     check_any(models, |model| {
-        fit::check_ever_fits(around.policy, pool, makes, spec, &demand.narrowed(model))
+        fit::check_ever_fits(
+            context.policy,
+            pool,
+            shapes,
+            spec,
+            &demand.restricted_to_model(model),
+        )
     })
 }

@@ -8,73 +8,75 @@
 use super::limits::check_quota;
 use super::memory_caps::{self, resolve_memory_cap};
 use super::{nodes, priorities, tags};
-use crate::context::Surroundings;
-use crate::error::{Refusal, RefusalKind};
+use crate::context::AdmissionContext;
+use crate::error::{Rejection, RejectionKind};
 use crate::format::list;
 use platform_spec::{Pool, PoolName, WorkloadSpec};
 use std::collections::BTreeMap;
 
 /// Pools that one run may name: it waits in the lines of each.
-const MOST_POOLS: usize = 8;
+const MAX_POOLS: usize = 8;
 
 /// Admits a run in those of its pools that could hold it. What a default fills in is what the first of
 /// them says, and the same in all.
 pub(super) fn resolve(
-    around: Surroundings<'_>,
+    context: AdmissionContext<'_>,
     mut spec: WorkloadSpec,
     mut defaulted: Vec<String>,
-) -> Result<Admitted, Refusal> {
+) -> Result<AdmittedRun, Rejection> {
     if spec.pool.is_none() {
         defaulted.push("pool".to_owned());
         spec.pool = Some(PoolName::default_pool());
     }
-    check_names(around.pools, &spec)?;
+    check_names(context.pools, &spec)?;
     if spec.fallback_pools.is_empty() {
-        return resolve_in_its_pool(around, spec, defaulted);
+        return resolve_in_pool(context, spec, defaulted);
     }
-    let mut resolved = resolve_in_its_pool(around, spec.clone(), defaulted.clone());
-    let mut left_out: Vec<String> = Vec::new();
-    if let (Err(refusal), Some(pool)) = (&resolved, &spec.pool) {
-        left_out.push(why_left_out(pool, refusal));
+    let mut resolved = resolve_in_pool(context, spec.clone(), defaulted.clone());
+    let mut warnings: Vec<String> = Vec::new();
+    if let (Err(rejection), Some(pool)) = (&resolved, &spec.pool) {
+        warnings.push(skip_warning(pool, rejection));
     }
-    let mut kept: Vec<PoolName> = Vec::new();
+    let mut fallbacks: Vec<PoolName> = Vec::new();
     for pool in &spec.fallback_pools {
-        let asked = resolved.as_ref().map_or(&spec, |admitted| &admitted.spec);
-        let there = WorkloadSpec {
+        let base = resolved.as_ref().map_or(&spec, |admitted| &admitted.spec);
+        let candidate = WorkloadSpec {
             pool: Some(pool.clone()),
-            ..asked.clone()
+            ..base.clone()
         };
-        match resolve_in_its_pool(around, there, defaulted.clone()) {
-            Err(refusal) => left_out.push(why_left_out(pool, &refusal)),
-            Ok(_) if resolved.is_ok() => kept.push(pool.clone()),
+        match resolve_in_pool(context, candidate, defaulted.clone()) {
+            Err(rejection) => warnings.push(skip_warning(pool, &rejection)),
+            Ok(_) if resolved.is_ok() => fallbacks.push(pool.clone()),
             Ok(first) => resolved = Ok(first),
         }
     }
     let mut admitted = resolved?;
-    admitted.spec.fallback_pools = kept;
-    admitted.warnings.extend(left_out);
+    admitted.spec.fallback_pools = fallbacks;
+    admitted.warnings.extend(warnings);
     Ok(admitted)
 }
 
-fn why_left_out(pool: &PoolName, refusal: &Refusal) -> String {
+fn skip_warning(pool: &PoolName, rejection: &Rejection) -> String {
     format!(
         "pool {pool} is left out, for the run could never start there: {}",
-        refusal.message
+        rejection.message
     )
 }
 
-fn check_names(pools: &BTreeMap<PoolName, Pool>, spec: &WorkloadSpec) -> Result<(), Refusal> {
-    let named: Vec<&PoolName> = spec.pools().collect();
-    if named.len() > MOST_POOLS {
-        return Err(Refusal::invalid(format!("{} pools are named", named.len()))
-            .allowed(format!("up to {MOST_POOLS}")));
+fn check_names(pools: &BTreeMap<PoolName, Pool>, spec: &WorkloadSpec) -> Result<(), Rejection> {
+    let requested: Vec<&PoolName> = spec.pools().collect();
+    if requested.len() > MAX_POOLS {
+        return Err(
+            Rejection::invalid(format!("{} pools are named", requested.len()))
+                .allowed(format!("up to {MAX_POOLS}")),
+        );
     }
-    for (position, pool) in named.iter().enumerate() {
+    for (position, pool) in requested.iter().enumerate() {
         if !pools.contains_key(*pool) {
             return Err(unknown_pool(pool.as_str(), pools));
         }
-        if named[..position].contains(pool) {
-            return Err(Refusal::invalid(format!("pool {pool} is named twice"))
+        if requested[..position].contains(pool) {
+            return Err(Rejection::invalid(format!("pool {pool} is named twice"))
                 .allowed("each pool once, the one to be tried first before the others"));
         }
     }
@@ -82,9 +84,9 @@ fn check_names(pools: &BTreeMap<PoolName, Pool>, spec: &WorkloadSpec) -> Result<
 }
 
 /// The refusal of a pool that is not there.
-pub fn unknown_pool(given: &str, pools: &BTreeMap<PoolName, Pool>) -> Refusal {
-    Refusal::new(
-        RefusalKind::NotFound,
+pub fn unknown_pool(given: &str, pools: &BTreeMap<PoolName, Pool>) -> Rejection {
+    Rejection::new(
+        RejectionKind::NotFound,
         format!("pool {given:?} does not exist"),
     )
     .allowed(list(pools.keys().map(PoolName::as_str)))
@@ -93,7 +95,7 @@ pub fn unknown_pool(given: &str, pools: &BTreeMap<PoolName, Pool>) -> Refusal {
 
 /// A spec that has passed admission.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Admitted {
+pub struct AdmittedRun {
     /// With every default filled in.
     pub spec: WorkloadSpec,
     /// Fields that a default filled in.
@@ -104,35 +106,35 @@ pub struct Admitted {
 
 /// The same where it is known that the spec is well-formed and that its pool is there, without a look
 /// at those that it falls back on.
-fn resolve_in_its_pool(
-    around: Surroundings<'_>,
+fn resolve_in_pool(
+    context: AdmissionContext<'_>,
     mut spec: WorkloadSpec,
     mut defaulted: Vec<String>,
-) -> Result<Admitted, Refusal> {
+) -> Result<AdmittedRun, Rejection> {
     let mut warnings = Vec::new();
     let pool = spec.pool.clone().unwrap_or_else(PoolName::default_pool);
-    let makes = nodes::makes_of(around, &pool);
+    let shapes = nodes::pool_shapes(context, &pool);
     // Once there is a node, a run that was submitted before any is judged like every other.
-    spec.precedes_nodes &= around.makes.is_empty();
-    nodes::resolve_devices(around, &pool, &makes, &mut spec, &mut defaulted)?;
+    spec.precedes_nodes &= context.shapes.is_empty();
+    nodes::resolve_devices(context, &pool, &shapes, &mut spec, &mut defaulted)?;
     if spec.tenant.is_none() {
-        spec.tenant = Some(around.tenant.name.clone());
+        spec.tenant = Some(context.tenant.name.clone());
     }
-    priorities::resolve(around, &mut spec)?;
-    warnings.extend(tags::check(around.policy, &spec)?);
-    resolve_memory_cap(around.policy, &makes, &mut spec, &mut defaulted)?;
-    let demand = around.policy.demand(&spec);
+    priorities::resolve(context, &mut spec)?;
+    warnings.extend(tags::check(context.policy, &spec)?);
+    resolve_memory_cap(context.policy, &shapes, &mut spec, &mut defaulted)?;
+    let demand = context.policy.demand(&spec);
     if !spec.precedes_nodes {
-        nodes::check_ever_fits(around, &pool, &makes, &spec, &demand)?;
+        nodes::check_ever_fits(context, &pool, &shapes, &spec, &demand)?;
     }
     memory_caps::check(
-        around.policy,
-        makes.iter().map(|(make, _)| *make),
+        context.policy,
+        shapes.iter().map(|(shape, _)| *shape),
         &spec,
         &demand,
     )?;
-    check_quota(around, &pool, &makes, &spec, &demand)?;
-    Ok(Admitted {
+    check_quota(context, &pool, &shapes, &spec, &demand)?;
+    Ok(AdmittedRun {
         spec,
         defaulted,
         warnings,

@@ -1,21 +1,22 @@
 //! Required cost tags: no run starts without the keys that it will be charged by.
 
-use crate::error::Refusal;
+use crate::error::Rejection;
 use platform_spec::{Policy, TagMode, WorkloadSpec, is_name};
 
-const LONGEST_VALUE: usize = 128;
+const MAX_VALUE_BYTES: usize = 128;
 
 /// Checks the form of every tag and the presence of the required ones. Answers with warnings.
-pub fn check(policy: &Policy, spec: &WorkloadSpec) -> Result<Vec<String>, Refusal> {
+pub fn check(policy: &Policy, spec: &WorkloadSpec) -> Result<Vec<String>, Rejection> {
     for (key, value) in &spec.tags {
         if !is_name(key) {
-            return Err(Refusal::invalid(format!("tag key {key:?} is not valid"))
+            return Err(Rejection::invalid(format!("tag key {key:?} is not valid"))
                 .allowed("1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit"));
         }
-        if value.is_empty() || value.len() > LONGEST_VALUE || value.chars().any(char::is_control) {
+        if value.is_empty() || value.len() > MAX_VALUE_BYTES || value.chars().any(char::is_control)
+        {
             return Err(
-                Refusal::invalid(format!("tag {key}={value:?} is not valid")).allowed(format!(
-                    "a value of 1 to {LONGEST_VALUE} bytes without control characters"
+                Rejection::invalid(format!("tag {key}={value:?} is not valid")).allowed(format!(
+                    "a value of 1 to {MAX_VALUE_BYTES} bytes without control characters"
                 )),
             );
         }
@@ -25,12 +26,12 @@ pub fn check(policy: &Policy, spec: &WorkloadSpec) -> Result<Vec<String>, Refusa
         .keys()
         .filter(|key| !spec.tags.contains_key(*key))
         .collect();
-    let wrong = policy.required_tags.iter().find_map(|(key, allowed)| {
+    let disallowed = policy.required_tags.iter().find_map(|(key, allowed)| {
         let value = spec.tags.get(key)?;
         (!allowed.is_empty() && !allowed.contains(value)).then_some((key, value, allowed))
     });
-    let refusal = if !missing.is_empty() {
-        Refusal::refused(format!(
+    let rejection = if !missing.is_empty() {
+        Rejection::refused(format!(
             "required cost tag{} missing: {}",
             if missing.len() == 1 { "" } else { "s" },
             join(missing.iter().map(|key| key.as_str()), ", ")
@@ -53,8 +54,8 @@ pub fn check(policy: &Policy, spec: &WorkloadSpec) -> Result<Vec<String>, Refusa
                 " "
             )
         ))
-    } else if let Some((key, value, allowed)) = wrong {
-        Refusal::refused(format!("cost tag {key}={value} is not an allowed value"))
+    } else if let Some((key, value, allowed)) = disallowed {
+        Rejection::refused(format!("cost tag {key}={value} is not an allowed value"))
             .allowed(format!("{key}={}", values(allowed)))
             .hint(format!("use --tag {key}={}", allowed[0]))
     } else {
@@ -64,10 +65,10 @@ pub fn check(policy: &Policy, spec: &WorkloadSpec) -> Result<Vec<String>, Refusa
         TagMode::Off => Ok(Vec::new()),
         TagMode::Warn => Ok(vec![format!(
             "{}; {}",
-            refusal.message,
-            refusal.hint.unwrap_or_default()
+            rejection.message,
+            rejection.hint.unwrap_or_default()
         )]),
-        TagMode::Enforce => Err(refusal),
+        TagMode::Enforce => Err(rejection),
     }
 }
 

@@ -1,14 +1,14 @@
 //! Whether a specification is well-formed, whatever the policy says.
 
-use crate::error::{Refusal, ensure};
+use crate::error::{Rejection, ensure};
 use platform_spec::{OnDisconnect, PRIORITY_BOUND, WorkloadSpec, is_name};
 use std::collections::BTreeMap;
 
-const MOST_NODES: u32 = 10_000;
-const MOST_RETRIES: u32 = 100;
+const MAX_NODES: u32 = 10_000;
+const MAX_RETRIES: u32 = 100;
 /// Longest name, command or environment of a spec in bytes: it travels through the log, so it is
 /// kept far below what one log entry may be.
-pub(super) const MOST_SPEC_BYTES: usize = 256 * 1024;
+pub(super) const MAX_SPEC_BYTES: usize = 256 * 1024;
 
 /// What a specification takes in the log and in every run that is made of it, in bytes.
 pub(super) fn spec_bytes(spec: &WorkloadSpec) -> usize {
@@ -39,20 +39,20 @@ pub(super) fn spec_bytes(spec: &WorkloadSpec) -> usize {
 }
 
 /// The first thing that is wrong. A refusal may be kept in the state, so the order of the checks stays.
-pub(super) fn check(spec: &WorkloadSpec) -> Result<(), Refusal> {
+pub(super) fn check(spec: &WorkloadSpec) -> Result<(), Rejection> {
     check_command(spec)?;
     check_environment(&spec.environment)?;
     spec.image.as_deref().map_or(Ok(()), check_image)?;
     check_amounts(spec)?;
     check_times(spec)?;
     ensure(spec.gpu_memory_mib != Some(0), || {
-        Refusal::invalid("a GPU-memory cap of 0 leaves nothing to run in")
+        Rejection::invalid("a GPU-memory cap of 0 leaves nothing to run in")
             .allowed("more than 0, as in --gpu-memory 20G")
     })?;
     check_files(spec)?;
     let model = spec.model.as_deref();
     ensure(model.is_none_or(is_name), || {
-        Refusal::invalid(format!(
+        Rejection::invalid(format!(
             "model {:?} is not valid",
             model.unwrap_or_default()
         ))
@@ -63,12 +63,12 @@ pub(super) fn check(spec: &WorkloadSpec) -> Result<(), Refusal> {
     })
 }
 
-fn check_command(spec: &WorkloadSpec) -> Result<(), Refusal> {
-    let is_named = (1..=LONGEST_NAME).contains(&spec.name.len());
+fn check_command(spec: &WorkloadSpec) -> Result<(), Rejection> {
+    let is_named = (1..=MAX_NAME_BYTES).contains(&spec.name.len());
     ensure(is_named && !spec.name.chars().any(char::is_control), || {
-        Refusal::invalid(format!("run name {:?} is not valid", spec.name))
+        Rejection::invalid(format!("run name {:?} is not valid", spec.name))
             .allowed(format!(
-                "1 to {LONGEST_NAME} bytes without control characters"
+                "1 to {MAX_NAME_BYTES} bytes without control characters"
             ))
             .hint("give another with --name")
     })?;
@@ -77,24 +77,24 @@ fn check_command(spec: &WorkloadSpec) -> Result<(), Refusal> {
             .first()
             .is_some_and(|program| !program.is_empty()),
         || {
-            Refusal::invalid("the command is empty")
+            Rejection::invalid("the command is empty")
                 .hint("say what to run, as in: platform run -- python train.py")
         },
     )?;
     if let Some(argument) = spec.command.iter().find(|argument| argument.contains('\0')) {
-        return Err(Refusal::invalid(format!(
+        return Err(Rejection::invalid(format!(
             "argument {argument:?} holds a NUL byte"
         )));
     }
     let bytes = spec_bytes(spec);
-    ensure(bytes <= MOST_SPEC_BYTES, || {
-        Refusal::invalid(format!("the specification takes {bytes} bytes"))
-            .allowed(format!("at most {MOST_SPEC_BYTES} bytes"))
+    ensure(bytes <= MAX_SPEC_BYTES, || {
+        Rejection::invalid(format!("the specification takes {bytes} bytes"))
+            .allowed(format!("at most {MAX_SPEC_BYTES} bytes"))
             .hint("put large values in a file of the working folder")
     })
 }
 
-fn check_environment(environment: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn check_environment(environment: &BTreeMap<String, String>) -> Result<(), Rejection> {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     for (key, value) in environment {
         let is_named = key
@@ -104,13 +104,13 @@ fn check_environment(environment: &BTreeMap<String, String>) -> Result<(), Refus
         ensure(
             is_named && key.bytes().all(is_word) && !value.contains('\0'),
             || {
-                Refusal::invalid(format!("environment variable {key:?} is not valid")).allowed(
+                Rejection::invalid(format!("environment variable {key:?} is not valid")).allowed(
                     "letters, digits and '_', not beginning with a digit; no NUL in the value",
                 )
             },
         )?;
         ensure(!key.starts_with("PLATFORM_"), || {
-            Refusal::refused(format!(
+            Rejection::refused(format!(
                 "environment variable {key:?} is set by the platform"
             ))
             .allowed("any name that does not begin with PLATFORM_")
@@ -119,48 +119,48 @@ fn check_environment(environment: &BTreeMap<String, String>) -> Result<(), Refus
     Ok(())
 }
 
-fn check_amounts(spec: &WorkloadSpec) -> Result<(), Refusal> {
+fn check_amounts(spec: &WorkloadSpec) -> Result<(), Rejection> {
     ensure(
         spec.gpus.is_none() || spec.gpu_share_milli.is_none(),
         || {
-            Refusal::invalid("both whole GPUs and a fraction are asked for")
+            Rejection::invalid("both whole GPUs and a fraction are asked for")
                 .allowed("one of --gpus N and --gpu-fraction F")
         },
     )?;
     let share = spec.gpu_share_milli.unwrap_or(1);
     ensure((1..1000).contains(&share), || {
-        Refusal::invalid(format!("GPU fraction {share} thousandths is out of range"))
+        Rejection::invalid(format!("GPU fraction {share} thousandths is out of range"))
             .allowed("0.001 to 0.999")
             .hint("for whole GPUs use --gpus N")
     })?;
-    ensure((1..=MOST_NODES).contains(&spec.nodes), || {
-        Refusal::invalid(format!("{} nodes are asked for", spec.nodes))
-            .allowed(format!("1 to {MOST_NODES}"))
+    ensure((1..=MAX_NODES).contains(&spec.nodes), || {
+        Rejection::invalid(format!("{} nodes are asked for", spec.nodes))
+            .allowed(format!("1 to {MAX_NODES}"))
     })?;
-    ensure(spec.retries <= MOST_RETRIES, || {
-        Refusal::invalid(format!("{} retries are asked for", spec.retries))
-            .allowed(format!("0 to {MOST_RETRIES}"))
+    ensure(spec.retries <= MAX_RETRIES, || {
+        Rejection::invalid(format!("{} retries are asked for", spec.retries))
+            .allowed(format!("0 to {MAX_RETRIES}"))
     })?;
     let priorities = -PRIORITY_BOUND..=PRIORITY_BOUND;
     ensure(priorities.contains(&spec.priority), || {
-        Refusal::invalid(format!("priority {} is out of range", spec.priority))
+        Rejection::invalid(format!("priority {} is out of range", spec.priority))
             .allowed(format!("-{PRIORITY_BOUND} to {PRIORITY_BOUND}"))
     })
 }
 
-fn check_times(spec: &WorkloadSpec) -> Result<(), Refusal> {
+fn check_times(spec: &WorkloadSpec) -> Result<(), Rejection> {
     ensure(spec.time_limit_ms != Some(0), || {
-        Refusal::invalid("a time limit of 0 would end the run before it starts")
+        Rejection::invalid("a time limit of 0 would end the run before it starts")
             .allowed("more than 0, as in --time-limit 2h")
     })?;
     ensure(spec.start_deadline_ms != Some(0), || {
-        Refusal::invalid("a start deadline of 0 would end the run before it starts")
+        Rejection::invalid("a start deadline of 0 would end the run before it starts")
             .allowed("more than 0, as in --start-within 2h")
     })?;
     ensure(
         spec.on_disconnect != OnDisconnect::Wait { for_ms: 0 },
         || {
-            Refusal::invalid("waiting 0 s for a node that is cut off is no wait")
+            Rejection::invalid("waiting 0 s for a node that is cut off is no wait")
                 .allowed("more than 0, as in --on-disconnect wait:2h")
                 .hint("to start elsewhere at once: --on-disconnect fence")
         },
@@ -169,11 +169,11 @@ fn check_times(spec: &WorkloadSpec) -> Result<(), Refusal> {
         return Ok(());
     };
     let limit_ms = spec.time_limit_ms.ok_or_else(|| {
-        Refusal::invalid("a warning before the time limit is asked for, and no time limit")
+        Rejection::invalid("a warning before the time limit is asked for, and no time limit")
             .hint("add --time-limit 2h")
     })?;
     ensure((1..limit_ms).contains(&warning.before_ms), || {
-        Refusal::invalid(format!(
+        Rejection::invalid(format!(
             "a warning {} s before a time limit of {} s would never come",
             warning.before_ms / 1000,
             limit_ms / 1000
@@ -182,11 +182,11 @@ fn check_times(spec: &WorkloadSpec) -> Result<(), Refusal> {
     })
 }
 
-fn check_files(spec: &WorkloadSpec) -> Result<(), Refusal> {
+fn check_files(spec: &WorkloadSpec) -> Result<(), Rejection> {
     let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     if let Some(hash) = &spec.source_sha256 {
         ensure(hash.len() == 64 && hash.bytes().all(is_hex), || {
-            Refusal::invalid(format!(
+            Rejection::invalid(format!(
                 "source {hash:?} is not a SHA-256 in lower-case hex"
             ))
         })?;
@@ -198,38 +198,38 @@ fn check_files(spec: &WorkloadSpec) -> Result<(), Refusal> {
         let is_within = !path.is_empty() && !path.starts_with('/');
         let is_within = is_within && !path.split('/').any(|part| part == "..");
         ensure(is_within && !path.chars().any(char::is_control), || {
-            Refusal::invalid(format!("path {path:?} leaves the working folder"))
+            Rejection::invalid(format!("path {path:?} leaves the working folder"))
                 .allowed("a relative path without '..'")
         })?;
     }
     Ok(())
 }
 
-const LONGEST_NAME: usize = 128;
-const LONGEST_URL: usize = 1024;
+const MAX_NAME_BYTES: usize = 128;
+const MAX_URL_BYTES: usize = 1024;
 
 /// Whether this may name a container image. The API knows the whole grammar.
-pub fn check_image(image: &str) -> Result<(), Refusal> {
-    let is_blank = |letter: char| letter.is_control() || letter.is_whitespace();
+pub fn check_image(image: &str) -> Result<(), Rejection> {
+    let is_blank = |character: char| character.is_control() || character.is_whitespace();
     if image.is_empty() || image.starts_with('-') || image.chars().any(is_blank) {
-        return Err(Refusal::invalid(format!("image {image:?} is not valid"))
+        return Err(Rejection::invalid(format!("image {image:?} is not valid"))
             .allowed("an image reference without blanks, as in registry/name:tag"));
     }
     Ok(())
 }
 
 /// Whether packages may be bound to an index. Everybody reads the policy, and every agent passes it on.
-pub fn check_package_index(packages: &str, url: &str) -> Result<(), Refusal> {
+pub fn check_package_index(packages: &str, url: &str) -> Result<(), Rejection> {
     let stem = packages.strip_suffix('*').unwrap_or(packages);
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     if packages.is_empty()
-        || packages.len() > LONGEST_NAME
+        || packages.len() > MAX_NAME_BYTES
         || stem.starts_with('-')
         || !stem.bytes().all(is_plain)
         || stem.contains("--")
     {
         return Err(
-            Refusal::invalid(format!("{packages:?} names no Python packages")).allowed(
+            Rejection::invalid(format!("{packages:?} names no Python packages")).allowed(
                 "a name in lower-case letters, digits and single '-', or prefix*: acme-core, acme-*",
             ),
         );
@@ -239,17 +239,19 @@ pub fn check_package_index(packages: &str, url: &str) -> Result<(), Refusal> {
         .find_map(|scheme| url.strip_prefix(scheme));
     let host = address.and_then(|address| address.split('/').next());
     if host.is_some_and(|host| host.contains('@')) {
-        return Err(Refusal::invalid(format!(
+        return Err(Rejection::invalid(format!(
             "the index for {packages} has a password, and everybody may read the policy"
         ))
         .hint(
             "let the nodes have it: in pip.conf, or in PIP_EXTRA_INDEX_URL with the same address",
         ));
     }
-    let is_blank = |letter: char| letter.is_control() || letter.is_whitespace();
-    if host.is_none_or(str::is_empty) || url.len() > LONGEST_URL || url.chars().any(is_blank) {
-        return Err(Refusal::invalid(format!("{url:?} is no index of packages"))
-            .allowed("the address of one, as in https://packages.example/simple"));
+    let is_blank = |character: char| character.is_control() || character.is_whitespace();
+    if host.is_none_or(str::is_empty) || url.len() > MAX_URL_BYTES || url.chars().any(is_blank) {
+        return Err(
+            Rejection::invalid(format!("{url:?} is no index of packages"))
+                .allowed("the address of one, as in https://packages.example/simple"),
+        );
     }
     Ok(())
 }

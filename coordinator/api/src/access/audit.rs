@@ -6,15 +6,15 @@ use axum::Json;
 use axum::extract::Query;
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking::AuditFilter;
-use platform_proto::http::{AuditHead, AuditPage, FromBooks};
+use platform_proto::http::{AuditHead, AuditPage, ReportWithGaps};
 use platform_spec::{OutboxBody, Role, user_actor, without_tenant};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
-const DEFAULT_PAGE: u32 = 50;
+const DEFAULT_PAGE_SIZE: u32 = 50;
 /// About two megabytes. `platform audit verify` reads pages of this size.
-const LARGEST_PAGE: u32 = 5_000;
+const MAX_PAGE_SIZE: u32 = 5_000;
 
 /// Filters of the audit log.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -35,7 +35,7 @@ pub struct AuditQuery {
     /// Only changes before this time.
     until_us: Option<u64>,
     /// Most entries to return.
-    #[schemars(range(min = 1, max = LARGEST_PAGE), extend("default" = DEFAULT_PAGE))]
+    #[schemars(range(min = 1, max = MAX_PAGE_SIZE), extend("default" = DEFAULT_PAGE_SIZE))]
     limit: Option<u32>,
 }
 
@@ -43,11 +43,11 @@ pub struct AuditQuery {
 pub async fn page(
     Call { app, identity }: Call,
     Query(query): Query<AuditQuery>,
-) -> Result<Json<FromBooks<AuditPage>>, ApiError> {
-    let limit = query.limit.unwrap_or(DEFAULT_PAGE);
-    if limit == 0 || limit > LARGEST_PAGE {
+) -> Result<Json<ReportWithGaps<AuditPage>>, ApiError> {
+    let limit = query.limit.unwrap_or(DEFAULT_PAGE_SIZE);
+    if limit == 0 || limit > MAX_PAGE_SIZE {
         return Err(ApiError::invalid(format!("limit {limit} is out of range"))
-            .allowed(format!("1 to {LARGEST_PAGE}")));
+            .allowed(format!("1 to {MAX_PAGE_SIZE}")));
     }
     let sees_all = identity.role.includes(Role::PlatformAdmin);
     let filter = AuditFilter {
@@ -55,8 +55,8 @@ pub async fn page(
         before: query.before,
         actors: app.driver.read(|state| {
             if sees_all {
-                let asked = query.actor.as_deref();
-                Ok(asked.map_or_else(Vec::new, |asked| actors(state, asked)))
+                let requested = query.actor.as_deref();
+                Ok(requested.map_or_else(Vec::new, |requested| actors(state, requested)))
             } else {
                 own_actors(state, &identity, query.actor.as_deref())
             }
@@ -71,7 +71,7 @@ pub async fn page(
     let (waiting, sequence, hash) = app.driver.read(|state| {
         let waiting = state.outbox().iter().filter(|record| {
             record.sequence > stored
-                && matches!(&record.body, OutboxBody::Audit(entry) if filter.lets_through(entry))
+                && matches!(&record.body, OutboxBody::Audit(entry) if filter.matches(entry))
         });
         let (sequence, hash) = state.audit_head_through(stored);
         (waiting.count() as u64, sequence, hash.to_owned())
@@ -80,49 +80,51 @@ pub async fn page(
     let head = AuditHead {
         sequence,
         hash,
-        in_parts: app.tracking.keeps_a_part(),
+        in_parts: app.tracking.is_partial(),
     };
     let page = AuditPage {
         entries,
         waiting,
         head: sees_all.then_some(head),
     };
-    app.with_missing(query.since_us.unwrap_or(0), page).await
+    app.with_gaps(query.since_us.unwrap_or(0), page).await
 }
 
 /// All actors that match a name. A user without a tenant matches the users of this name in every tenant.
-fn actors(state: &Replicated, asked: &str) -> Vec<String> {
-    let mut meant = BTreeSet::from([asked.to_owned()]);
+fn actors(state: &Replicated, requested: &str) -> Vec<String> {
+    let mut matches = BTreeSet::from([requested.to_owned()]);
     for token in state.tokens().values() {
         let actor = user_actor(&token.user, &token.tenant);
-        if without_tenant(&actor) == asked {
-            meant.insert(actor);
+        if without_tenant(&actor) == requested {
+            matches.insert(actor);
         }
     }
     // The tokens of a person who signs on move with them, and do not name their earlier tenants.
     for account in state
         .accounts()
-        .filter(|one| asked.strip_prefix("user:") == Some(one.user.as_str()))
+        .filter(|one| requested.strip_prefix("user:") == Some(one.user.as_str()))
     {
-        meant.extend(
+        matches.extend(
             state
                 .tenants()
                 .keys()
                 .map(|tenant| user_actor(&account.user, tenant)),
         );
     }
-    meant.into_iter().collect()
+    matches.into_iter().collect()
 }
 
 /// The caller's own actors. Asking for somebody else is refused.
 fn own_actors(
     state: &Replicated,
     identity: &Identity,
-    asked: Option<&str>,
+    requested: Option<&str>,
 ) -> Result<Vec<String>, ApiError> {
     let own = user_actor(&identity.user, &identity.tenant);
-    let shorter = without_tenant(&own);
-    if let Some(other) = asked.filter(|asked| *asked != own && *asked != shorter) {
+    let unqualified = without_tenant(&own);
+    if let Some(other) =
+        requested.filter(|requested| *requested != own && *requested != unqualified)
+    {
         return Err(ApiError::forbidden(format!(
             "what {other:?} did is not shown to {}, who has the role {}",
             identity.user,
@@ -131,6 +133,8 @@ fn own_actors(
         .allowed(format!("{own}, or role platform-admin")));
     }
     // Old entries do not name the tenant of the user, and may belong to a user of the same name in another tenant.
-    let older = identity.has_name_alone(state).then(|| shorter.to_owned());
-    Ok(older.into_iter().chain([own]).collect())
+    let legacy = identity
+        .has_unique_name(state)
+        .then(|| unqualified.to_owned());
+    Ok(legacy.into_iter().chain([own]).collect())
 }

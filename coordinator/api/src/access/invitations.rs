@@ -1,6 +1,6 @@
 //! Invitations: a team's administrator sends a link, and each newcomer gets an access token of their own by it.
 
-use super::tokens::{New, issue, whoami};
+use super::tokens::{NewToken, issue, whoami};
 use crate::server::auth::identify;
 use crate::server::{ApiError, App, Call};
 use axum::Json;
@@ -10,9 +10,9 @@ use platform_proto::http::{InvitationAnswer, InvitationRequest, TokenCreated, Wh
 use platform_spec::{INVITATIONS_LEVEL, Role, TenantName, UserName};
 
 const DEFAULT_TTL_MS: u64 = 7 * 24 * 3_600 * 1000;
-const LONGEST_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
+const MAX_TTL_MS: u64 = 90 * 24 * 3_600 * 1000;
 /// User of an invitation's token: nobody's, until somebody accepts it.
-const NOBODY_YET: &str = "invitation";
+const INVITATION_USER: &str = "invitation";
 
 /// POST /v1/invitations.
 pub async fn create(
@@ -31,15 +31,15 @@ pub async fn create(
         );
     }
     let ttl_ms = request.ttl_ms.unwrap_or(DEFAULT_TTL_MS);
-    if !(1..=LONGEST_TTL_MS).contains(&ttl_ms) {
+    if !(1..=MAX_TTL_MS).contains(&ttl_ms) {
         return Err(ApiError::invalid(format!(
             "an invitation for {} s is out of range",
             ttl_ms / 1000
         ))
         .allowed("1 s to 90 d"));
     }
-    let new = New {
-        user: UserName::new(NOBODY_YET)?,
+    let new = NewToken {
+        user: UserName::new(INVITATION_USER)?,
         tenant,
         role: Role::Invitation,
         ttl_ms: Some(ttl_ms),
@@ -53,17 +53,17 @@ pub async fn create(
 /// POST /v1/invitations/accept.
 pub async fn accept(
     State(app): State<App>,
-    Json(answer): Json<InvitationAnswer>,
+    Json(request): Json<InvitationAnswer>,
 ) -> Result<Json<TokenCreated>, ApiError> {
-    let invitation = identify(&app, &answer.invitation, coordinator_driver::now_us());
+    let invitation = identify(&app, &request.invitation, coordinator_driver::now_us());
     let invitation = invitation
         .filter(|identity| identity.role == Role::Invitation)
         .ok_or_else(|| {
             ApiError::not_found("the invitation is unknown, or has ended")
                 .hint("ask your team for a new one: platform invite")
         })?;
-    let new = New {
-        user: UserName::new(&answer.user)?,
+    let new = NewToken {
+        user: UserName::new(&request.user)?,
         tenant: invitation.tenant.clone(),
         role: Role::Member,
         ttl_ms: None,

@@ -7,46 +7,46 @@ use super::invitations::login;
 use super::sessions::{CONSOLE_PREFIX, cookie};
 use super::tokens::find_token;
 use crate::server::auth::{cookie_named, identify};
-use crate::server::login_tickets::{Flow, Ticket, start_again};
-use crate::server::schema::{Answer, Types};
+use crate::server::login_tickets::{Flow, Ticket, login_failed};
+use crate::server::schema::{DescribeResponse, OperationSchemas};
 use crate::server::{ApiError, App, Call, console};
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use coordinator_admission::Refusal;
-use coordinator_core::commands::{Command, SignOn};
+use coordinator_admission::Rejection;
+use coordinator_core::commands::{Command, SsoLogin};
 use coordinator_core::state::Event;
 use coordinator_services::credentials::secrets::{hash_secret, random_hex, token_id};
-use coordinator_services::credentials::sso::{Sealed, profile};
-use coordinator_sso::{CodeSecrets, DevicePoll, Grant, Registration, SignOnError};
+use coordinator_services::credentials::sso::{SsoSecretKind, profile};
+use coordinator_sso::{ClientRegistration, CodeSecrets, DevicePoll, Grant, SsoError};
 use platform_proto::http::{
-    LoginBegun, LoginCompletion, LoginProgress, LoginRequest, SIGN_ON_CALLBACK, SIGN_ON_CLI_PREFIX,
-    SignOnOffer, TokenCreated,
+    LoginBegun, LoginCompletion, LoginProgress, LoginRequest, SSO_CALLBACK_PATH,
+    SSO_CLI_TOKEN_PREFIX, SignOnOffer, TokenCreated,
 };
 use platform_spec::SignOnSettings;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// Path that signs a browser in to the console.
-pub const START: &str = "/v1/sign-on/start";
+pub const START_PATH: &str = "/v1/sign-on/start";
 /// Cookie with the ticket of a browser's login.
 const TICKET_COOKIE: &str = "platform-login";
 /// Time for a password and a second factor.
-const LOGIN_LIFE_S: u64 = 600;
+const LOGIN_TTL_S: u64 = 600;
 /// Ports below it belong to services, which no login may send a browser to.
-const LOWEST_PORT: u16 = 1024;
+const MIN_PORT: u16 = 1024;
 /// A cookie holds 4 KiB, and the page is in it.
-const LONGEST_PAGE_BYTES: usize = 1024;
+const MAX_PAGE_BYTES: usize = 1024;
 /// The actor of logins in the audit log. Their detail names the user.
 const ACTOR: &str = "sign-on";
 
-impl From<SignOnError> for ApiError {
-    fn from(error: SignOnError) -> Self {
+impl From<SsoError> for ApiError {
+    fn from(error: SsoError) -> Self {
         tracing::warn!(%error, "a login has failed");
         match error {
-            SignOnError::Unavailable(message) => Self::unavailable(message).hint("try again later"),
-            other => Refusal::refused(other.to_string())
+            SsoError::Unavailable(message) => Self::unavailable(message).hint("try again later"),
+            other => Rejection::refused(other.to_string())
                 .hint("begin the login again; if it fails again, tell a platform administrator")
                 .into(),
         }
@@ -54,9 +54,9 @@ impl From<SignOnError> for ApiError {
 }
 
 /// The answer to a browser: where it goes next and the cookies to set, or a page that says why the login has failed.
-pub struct Navigation(Result<(String, Vec<HeaderValue>), ApiError>);
+pub struct LoginRedirect(Result<(String, Vec<HeaderValue>), ApiError>);
 
-impl IntoResponse for Navigation {
+impl IntoResponse for LoginRedirect {
     fn into_response(self) -> Response {
         let (location, cookies) = match self.0 {
             Ok(next) => next,
@@ -75,8 +75,8 @@ impl IntoResponse for Navigation {
     }
 }
 
-impl Answer for Navigation {
-    fn describe(types: &mut Types<'_>) {
+impl DescribeResponse for LoginRedirect {
+    fn describe(types: &mut OperationSchemas<'_>) {
         types.redirect();
     }
 }
@@ -91,7 +91,7 @@ pub struct StartQuery {
 
 /// What the provider sends back. It may add other parameters.
 #[derive(Default, Deserialize, JsonSchema)]
-pub struct Returned {
+pub struct CallbackQuery {
     /// The state of the login.
     state: Option<String>,
     /// The authorization code.
@@ -102,7 +102,7 @@ pub struct Returned {
     error_description: Option<String>,
 }
 
-impl Returned {
+impl CallbackQuery {
     fn parse(query: &str) -> Self {
         let field = |wanted: &str| {
             let mut fields = form_urlencoded::parse(query.as_bytes());
@@ -117,12 +117,9 @@ impl Returned {
     }
 
     /// Where to forward the browser if a program has begun the login: its state begins with the program's port.
-    fn program_url(&self) -> Option<String> {
+    fn loopback_url(&self) -> Option<String> {
         let (port, _) = self.state.as_deref()?.split_once('.')?;
-        let port = port
-            .parse::<u16>()
-            .ok()
-            .filter(|port| *port >= LOWEST_PORT)?;
+        let port = port.parse::<u16>().ok().filter(|port| *port >= MIN_PORT)?;
         let mut query = form_urlencoded::Serializer::new(String::new());
         for (name, value) in [
             ("state", &self.state),
@@ -140,15 +137,15 @@ impl Returned {
 }
 
 /// The provider as it is set now.
-struct Current<'a> {
+struct SsoContext<'a> {
     app: &'a App,
     settings: SignOnSettings,
-    registration: Registration,
+    registration: ClientRegistration,
 }
 
-impl<'a> Current<'a> {
-    fn of(app: &'a App) -> Result<Self, ApiError> {
-        let (settings, registration) = app.driver.read(|state| app.sign_on.registration(state))?;
+impl<'a> SsoContext<'a> {
+    fn new(app: &'a App) -> Result<Self, ApiError> {
+        let (settings, registration) = app.driver.read(|state| app.sso.registration(state))?;
         Ok(Self {
             app,
             settings,
@@ -156,18 +153,18 @@ impl<'a> Current<'a> {
         })
     }
 
-    fn seal(&self, state: &str, life_s: u64, flow: Flow) -> Result<String, ApiError> {
+    fn encrypt(&self, state: &str, ttl_s: u64, flow: Flow) -> Result<String, ApiError> {
         let ticket = Ticket {
             state: state.to_owned(),
-            until_us: coordinator_driver::now_us() + life_s * 1_000_000,
+            until_us: coordinator_driver::now_us() + ttl_s * 1_000_000,
             flow,
         };
-        ticket.seal(&self.app.sign_on, &self.settings)
+        ticket.encrypt(&self.app.sso, &self.settings)
     }
 
-    fn open(&self, ticket: &str) -> Result<Ticket, ApiError> {
-        Ticket::open(
-            &self.app.sign_on,
+    fn decrypt(&self, ticket: &str) -> Result<Ticket, ApiError> {
+        Ticket::decrypt(
+            &self.app.sso,
             &self.settings,
             ticket,
             coordinator_driver::now_us(),
@@ -175,11 +172,11 @@ impl<'a> Current<'a> {
     }
 
     /// `SameSite=Lax`, because the browser comes back from the provider's site.
-    fn ticket_cookie(&self, ticket: &str, life_s: u64) -> Result<HeaderValue, ApiError> {
+    fn ticket_cookie(&self, ticket: &str, ttl_s: u64) -> Result<HeaderValue, ApiError> {
         let is_tls = self.settings.public_url.starts_with("https:");
         let secure = if is_tls { "; Secure" } else { "" };
         let text = format!(
-            "{TICKET_COOKIE}={ticket}; Path={SIGN_ON_CALLBACK}; Max-Age={life_s}; HttpOnly; SameSite=Lax{secure}"
+            "{TICKET_COOKIE}={ticket}; Path={SSO_CALLBACK_PATH}; Max-Age={ttl_s}; HttpOnly; SameSite=Lax{secure}"
         );
         HeaderValue::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))
     }
@@ -188,7 +185,7 @@ impl<'a> Current<'a> {
         let _permit = self.app.logins.permit()?;
         Ok(self
             .app
-            .sign_on
+            .sso
             .provider
             .begin(&self.registration, state)
             .await?)
@@ -199,21 +196,21 @@ impl<'a> Current<'a> {
         &self,
         ticket: &Ticket,
         secrets: &CodeSecrets,
-        returned: &Returned,
+        params: &CallbackQuery,
     ) -> Result<Grant, ApiError> {
         // Hashes are compared in constant time.
-        let state = returned.state.as_deref().unwrap_or_default();
+        let state = params.state.as_deref().unwrap_or_default();
         if blake3::hash(state.as_bytes()) != blake3::hash(ticket.state.as_bytes()) {
-            return Err(start_again(
+            return Err(login_failed(
                 "the provider's answer belongs to another login",
             ));
         }
-        if let Some(error) = &returned.error {
-            let description = returned.error_description.as_deref().unwrap_or_default();
-            return Err(SignOnError::refused(error, description).into());
+        if let Some(error) = &params.error {
+            let description = params.error_description.as_deref().unwrap_or_default();
+            return Err(SsoError::rejected(error, description).into());
         }
-        let code = returned.code.as_deref();
-        let code = code.ok_or_else(|| start_again("the provider's answer has no code"))?;
+        let code = params.code.as_deref();
+        let code = code.ok_or_else(|| login_failed("the provider's answer has no code"))?;
         let _permit = self.app.logins.permit()?;
         let claim = self
             .app
@@ -221,7 +218,7 @@ impl<'a> Current<'a> {
             .claim(ticket, coordinator_driver::now_us())?;
         let grant = self
             .app
-            .sign_on
+            .sso
             .provider
             .redeem(&self.registration, code, secrets)
             .await?;
@@ -232,21 +229,21 @@ impl<'a> Current<'a> {
     /// Gives the person a token whose secret begins with `prefix`.
     async fn issue(&self, grant: Grant, prefix: &str) -> Result<TokenCreated, ApiError> {
         let (id, secret) = (token_id()?, format!("{prefix}{}", random_hex::<32>()?));
-        let what = Sealed::RefreshToken(&grant.person.subject);
-        let seal = |token: String| self.app.sign_on.close(&self.settings, what, &token);
-        let sealed_refresh = grant.refresh_token.map(seal).transpose()?;
-        let command = Command::SignOn(SignOn {
+        let purpose = SsoSecretKind::RefreshToken(&grant.identity.subject);
+        let encrypt = |token: String| self.app.sso.encrypt(&self.settings, purpose, &token);
+        let sealed_refresh = grant.refresh_token.map(encrypt).transpose()?;
+        let command = Command::SignOn(SsoLogin {
             issuer: self.settings.issuer.clone(),
-            suggested_name: grant.person.suggested_name.clone(),
-            profile: profile(grant.person),
+            suggested_name: grant.identity.suggested_name.clone(),
+            profile: profile(grant.identity),
             sealed_refresh,
             token: id.clone(),
             hash: hash_secret(&secret),
         });
         let applied = self.app.driver.propose(ACTOR, None, command).await?;
-        if let Some(Event::Rejected { refusal }) = applied.events.first() {
-            tracing::warn!(why = refusal.message, "a login was refused");
-            return Err(refusal.clone().into());
+        if let Some(Event::Rejected { refusal: rejection }) = applied.events.first() {
+            tracing::warn!(why = rejection.message, "a login was refused");
+            return Err(rejection.clone().into());
         }
         let token = find_token(self.app, &id)?;
         Ok(TokenCreated { token, secret })
@@ -256,64 +253,64 @@ impl<'a> Current<'a> {
 /// GET /v1/sign-on.
 pub async fn offer(State(app): State<App>) -> Json<SignOnOffer> {
     let start_url = app.driver.read(|state| {
-        let settings = state.sign_on_settings().ok()?;
-        Some(format!("{}{START}", settings.public_url))
+        let settings = state.sso_settings().ok()?;
+        Some(format!("{}{START_PATH}", settings.public_url))
     });
     Json(SignOnOffer { start_url })
 }
 
 /// GET /v1/sign-on/start.
-pub async fn start(State(app): State<App>, Query(query): Query<StartQuery>) -> Navigation {
-    Navigation(start_in_console(&app, query.page.unwrap_or_default()).await)
+pub async fn start(State(app): State<App>, Query(query): Query<StartQuery>) -> LoginRedirect {
+    LoginRedirect(start_in_console(&app, query.page.unwrap_or_default()).await)
 }
 
 async fn start_in_console(
     app: &App,
     mut page: String,
 ) -> Result<(String, Vec<HeaderValue>), ApiError> {
-    let current = Current::of(app)?;
+    let sso = SsoContext::new(app)?;
     // The page only ever follows `/#`, so it cannot lead to another site.
     let is_plain = page
         .bytes()
         .all(|byte| byte.is_ascii_graphic() && !b"\"\\".contains(&byte));
-    if !(page.starts_with('/') && is_plain && page.len() <= LONGEST_PAGE_BYTES) {
+    if !(page.starts_with('/') && is_plain && page.len() <= MAX_PAGE_BYTES) {
         "/runs".clone_into(&mut page);
     }
     let state = random_hex::<16>()?;
-    let (url, secrets) = current.begin(&state).await?;
-    let ticket = current.seal(&state, LOGIN_LIFE_S, Flow::Console { secrets, page })?;
-    Ok((url, vec![current.ticket_cookie(&ticket, LOGIN_LIFE_S)?]))
+    let (url, secrets) = sso.begin(&state).await?;
+    let ticket = sso.encrypt(&state, LOGIN_TTL_S, Flow::Console { secrets, page })?;
+    Ok((url, vec![sso.ticket_cookie(&ticket, LOGIN_TTL_S)?]))
 }
 
 /// GET /v1/sign-on/callback.
 pub async fn callback(
     State(app): State<App>,
     headers: HeaderMap,
-    Query(returned): Query<Returned>,
-) -> Navigation {
-    Navigation(come_back(&app, &headers, &returned).await)
+    Query(params): Query<CallbackQuery>,
+) -> LoginRedirect {
+    LoginRedirect(handle_callback(&app, &headers, &params).await)
 }
 
-async fn come_back(
+async fn handle_callback(
     app: &App,
     headers: &HeaderMap,
-    returned: &Returned,
+    params: &CallbackQuery,
 ) -> Result<(String, Vec<HeaderValue>), ApiError> {
-    let current = Current::of(app)?;
-    if let Some(url) = returned.program_url() {
+    let sso = SsoContext::new(app)?;
+    if let Some(url) = params.loopback_url() {
         return Ok((url, Vec::new()));
     }
-    let ticket = current.open(cookie_named(headers, TICKET_COOKIE).unwrap_or_default())?;
+    let ticket = sso.decrypt(cookie_named(headers, TICKET_COOKIE).unwrap_or_default())?;
     let Flow::Console { secrets, page } = &ticket.flow else {
-        return Err(start_again("this login was not begun in a browser"));
+        return Err(login_failed("this login was not begun in a browser"));
     };
-    let grant = current.redeem(&ticket, secrets, returned).await?;
-    let secret = current.issue(grant, CONSOLE_PREFIX).await?.secret;
+    let grant = sso.redeem(&ticket, secrets, params).await?;
+    let secret = sso.issue(grant, CONSOLE_PREFIX).await?.secret;
     if let Some(identity) = identify(app, &secret, coordinator_driver::now_us()) {
         let app = app.clone();
         let _ = login(Call { app, identity }).await?;
     }
-    let cookies = vec![cookie(app, &secret, "")?, current.ticket_cookie("", 0)?];
+    let cookies = vec![cookie(app, &secret, "")?, sso.ticket_cookie("", 0)?];
     Ok((format!("/#{page}"), cookies))
 }
 
@@ -322,42 +319,38 @@ pub async fn begin(
     State(app): State<App>,
     Json(request): Json<LoginRequest>,
 ) -> Result<Json<LoginBegun>, ApiError> {
-    let current = Current::of(&app)?;
+    let sso = SsoContext::new(&app)?;
     let state = random_hex::<16>()?;
     if let Some(port) = request.port {
-        if port < LOWEST_PORT {
+        if port < MIN_PORT {
             return Err(ApiError::invalid(format!("port {port} is out of range"))
-                .allowed(format!("{LOWEST_PORT} to 65535")));
+                .allowed(format!("{MIN_PORT} to 65535")));
         }
         let state = format!("{port}.{state}");
-        let (url, secrets) = current.begin(&state).await?;
+        let (url, secrets) = sso.begin(&state).await?;
         return Ok(Json(LoginBegun {
             url,
-            ticket: current.seal(&state, LOGIN_LIFE_S, Flow::Program { secrets })?,
+            ticket: sso.encrypt(&state, LOGIN_TTL_S, Flow::Program { secrets })?,
             state,
             user_code: None,
             interval_ms: None,
-            ttl_ms: LOGIN_LIFE_S * 1000,
+            ttl_ms: LOGIN_TTL_S * 1000,
         }));
     }
     let _permit = app.logins.permit()?;
-    let device = app
-        .sign_on
-        .provider
-        .begin_device(&current.registration)
-        .await?;
+    let device = app.sso.provider.begin_device(&sso.registration).await?;
     let device = device.ok_or_else(|| {
-        Refusal::refused("the provider offers no login by device code")
+        Rejection::refused("the provider offers no login by device code")
             .hint("platform login --browser")
     })?;
-    let (life_s, device_code) = (device.life_s.min(LOGIN_LIFE_S), device.device_code);
+    let (ttl_s, device_code) = (device.expires_in_s.min(LOGIN_TTL_S), device.device_code);
     Ok(Json(LoginBegun {
         url: device.url,
-        ticket: current.seal(&state, life_s, Flow::Device { device_code })?,
+        ticket: sso.encrypt(&state, ttl_s, Flow::Device { device_code })?,
         state,
         user_code: Some(device.user_code),
         interval_ms: Some(device.interval_s.clamp(1, 60) * 1000),
-        ttl_ms: life_s * 1000,
+        ttl_ms: ttl_s * 1000,
     }))
 }
 
@@ -366,22 +359,22 @@ pub async fn complete(
     State(app): State<App>,
     Json(request): Json<LoginCompletion>,
 ) -> Result<Json<LoginProgress>, ApiError> {
-    let current = Current::of(&app)?;
-    let ticket = current.open(&request.ticket)?;
+    let sso = SsoContext::new(&app)?;
+    let ticket = sso.decrypt(&request.ticket)?;
     let progress = |created, slow_down| Ok(Json(LoginProgress { created, slow_down }));
     let grant = match &ticket.flow {
-        Flow::Console { .. } => return Err(start_again("this login was begun in a browser")),
+        Flow::Console { .. } => return Err(login_failed("this login was begun in a browser")),
         Flow::Program { secrets } => {
-            let returned = Returned::parse(&request.query.unwrap_or_default());
-            current.redeem(&ticket, secrets, &returned).await?
+            let params = CallbackQuery::parse(&request.query.unwrap_or_default());
+            sso.redeem(&ticket, secrets, &params).await?
         }
         Flow::Device { device_code } => {
             let _permit = app.logins.permit()?;
             let claim = app.logins.claim(&ticket, coordinator_driver::now_us())?;
             match app
-                .sign_on
+                .sso
                 .provider
-                .poll_device(&current.registration, device_code)
+                .poll_device(&sso.registration, device_code)
                 .await?
             {
                 DevicePoll::Pending => return progress(None, false),
@@ -393,5 +386,5 @@ pub async fn complete(
             }
         }
     };
-    progress(Some(current.issue(grant, SIGN_ON_CLI_PREFIX).await?), false)
+    progress(Some(sso.issue(grant, SSO_CLI_TOKEN_PREFIX).await?), false)
 }

@@ -4,7 +4,7 @@ use super::tokens::{administers, view};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_admission::Refusal;
+use coordinator_admission::Rejection;
 use coordinator_core::access::Token;
 use coordinator_core::commands::{Command, RevokeAccess};
 use coordinator_core::state::State;
@@ -42,7 +42,7 @@ pub async fn revoke(
         Ok::<_, ApiError>((command, report))
     })?;
     if !query.dry_run {
-        app.propose(&identity, key.checked()?, Command::RevokeAccess(command))
+        app.propose(&identity, key.validate()?, Command::RevokeAccess(command))
             .await?;
     }
     Ok(Json(report))
@@ -53,7 +53,7 @@ fn find_tenant(
     state: &State,
     identity: &Identity,
     user: &UserName,
-    wanted: Option<&str>,
+    requested: Option<&str>,
 ) -> Result<TenantName, ApiError> {
     let mut tenants: BTreeSet<&str> = match state.account(user) {
         Ok(account) => BTreeSet::from([account.tenant.as_str()]),
@@ -63,14 +63,14 @@ fn find_tenant(
             .collect(),
     };
     tenants.retain(|tenant| {
-        identity.may_see_named(tenant) && wanted.is_none_or(|wanted| wanted == *tenant)
+        identity.may_see_named(tenant) && requested.is_none_or(|requested| requested == *tenant)
     });
     match Vec::from_iter(tenants).as_slice() {
         [tenant] => Ok(TenantName::new(tenant)?),
         [] => {
-            let place = wanted.unwrap_or("your tenants");
+            let scope = requested.unwrap_or("your tenants");
             Err(
-                ApiError::not_found(format!("no user {user} was found in {place}"))
+                ApiError::not_found(format!("no user {user} was found in {scope}"))
                     .hint("see the users with: platform tokens list"),
             )
         }
@@ -86,7 +86,7 @@ fn authorize(state: &State, identity: &Identity, command: &RevokeAccess) -> Resu
     let (user, now_us) = (&command.user, coordinator_driver::now_us());
     let tokens = state.tokens_of(user).filter(|token| !token.revoked);
     let tokens: Vec<&Token> = tokens
-        .filter(|token| command.concerns(state, user, &token.tenant))
+        .filter(|token| command.applies_to(state, user, &token.tenant))
         .collect();
     let roles = tokens.iter().map(|token| token.role);
     for role in roles.chain(state.role_of(user, &command.tenant, now_us)) {
@@ -94,13 +94,13 @@ fn authorize(state: &State, identity: &Identity, command: &RevokeAccess) -> Resu
     }
     if command.tokens(state, now_us).contains(&identity.token) {
         return Err(
-            Refusal::refused(format!("removing {user} would end your own access"))
+            Rejection::refused(format!("removing {user} would end your own access"))
                 .hint("ask another administrator")
                 .into(),
         );
     }
     if let Some(local) = tokens.iter().find(|token| token.expires_us.is_none()) {
-        return Err(Refusal::refused(format!(
+        return Err(Rejection::refused(format!(
             "{user} has the coordinator's own token, which a restart would create again"
         ))
         .hint(format!(
@@ -125,27 +125,28 @@ fn report(
         .tokens()
         .values()
         .filter(|token| administers(identity, token));
-    let (ending, mut remaining): (Vec<&Token>, Vec<&Token>) =
+    let (revoked, mut remaining): (Vec<&Token>, Vec<&Token>) =
         visible.partition(|token| ids.contains(&token.id));
-    let is_the_person = |actor: &str| {
+    let is_target_user = |actor: &str| {
         without_tenant(actor).strip_prefix("user:") == Some(user.as_str())
-            && tenant_of(actor).is_none_or(|tenant| command.concerns(state, user, &tenant))
+            && tenant_of(actor).is_none_or(|tenant| command.applies_to(state, user, &tenant))
     };
-    remaining.retain(|token| token.holds(now_us));
+    remaining.retain(|token| token.is_active(now_us));
     let open_invitations = remaining
         .iter()
         .filter(|token| token.role == Role::Invitation && token.tenant == *tenant)
         .map(|token| view(app, state, token))
         .collect();
-    remaining.retain(|token| token.created_by.as_deref().is_some_and(is_the_person));
+    remaining.retain(|token| token.created_by.as_deref().is_some_and(is_target_user));
     let runs = state.live().iter().filter_map(|id| state.runs().get(id));
     let runs = runs.filter(|run| {
-        identity.may_see(&run.tenant) && command.concerns(state, &run.user, run.users_tenant())
+        identity.may_see(&run.tenant)
+            && command.applies_to(state, &run.user, run.submitter_tenant())
     });
     AccessRevoked {
         user: user.to_string(),
         tenant: tenant.to_string(),
-        tokens: ending
+        tokens: revoked
             .into_iter()
             .map(|token| TokenView {
                 revoked: !dry_run,

@@ -4,7 +4,7 @@ use crate::server::{ApiError, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::Path;
 use coordinator_core::commands::{self, Command};
-use coordinator_core::secrets::{LONGEST_SECRET_BYTES, Secret};
+use coordinator_core::secrets::{MAX_SECRET_BYTES, Secret};
 use coordinator_core::state::State as Replicated;
 use platform_proto::http::{SecretList, SecretRequest, SecretView};
 use platform_spec::{Role, TenantName};
@@ -19,7 +19,7 @@ fn view(tenant: &TenantName, name: &str, secret: &Secret) -> SecretView {
 }
 
 /// The tenant, if the caller may submit runs there: whoever can do that can read its secrets with a run.
-fn own(identity: &Identity, tenant: &str) -> Result<TenantName, ApiError> {
+fn authorize_tenant(identity: &Identity, tenant: &str) -> Result<TenantName, ApiError> {
     let tenant = TenantName::new(tenant)?;
     identity.require(if tenant == identity.tenant {
         Role::Member
@@ -29,7 +29,11 @@ fn own(identity: &Identity, tenant: &str) -> Result<TenantName, ApiError> {
     Ok(tenant)
 }
 
-fn show(state: &Replicated, tenant: &TenantName, name: &str) -> Result<SecretView, ApiError> {
+fn find_secret(
+    state: &Replicated,
+    tenant: &TenantName,
+    name: &str,
+) -> Result<SecretView, ApiError> {
     let mut secrets = state.secrets(tenant);
     let found = secrets.find(|(known, _)| *known == name);
     found
@@ -45,9 +49,9 @@ pub async fn list(
     Call { app, identity }: Call,
     Path(tenant): Path<String>,
 ) -> Result<Json<SecretList>, ApiError> {
-    let tenant = own(&identity, &tenant)?;
+    let tenant = authorize_tenant(&identity, &tenant)?;
     app.driver.read(|state| {
-        state.surroundings(&tenant)?;
+        state.admission_context(&tenant)?;
         let secrets = state.secrets(&tenant);
         Ok(Json(SecretList {
             secrets: secrets
@@ -64,24 +68,24 @@ pub async fn set(
     key: IdempotencyKey,
     Json(request): Json<SecretRequest>,
 ) -> Result<Json<SecretView>, ApiError> {
-    let tenant = own(&identity, &tenant)?;
+    let tenant = authorize_tenant(&identity, &tenant)?;
     let bytes = request.value.len();
-    if !(1..=LONGEST_SECRET_BYTES).contains(&bytes) {
+    if !(1..=MAX_SECRET_BYTES).contains(&bytes) {
         return Err(
             ApiError::invalid(format!("the value of secret {name:?} has {bytes} bytes"))
-                .allowed(format!("1 to {LONGEST_SECRET_BYTES} bytes of text"))
+                .allowed(format!("1 to {MAX_SECRET_BYTES} bytes of text"))
                 .hint("put what is larger into the folder of the run, or into an artifact"),
         );
     }
-    let sealed = app.seal.close(&tenant, &name, &request.value)?;
+    let sealed = app.cipher.encrypt(&tenant, &name, &request.value)?;
     let command = Command::SetSecret(commands::SetSecret {
         tenant: tenant.clone(),
         name: name.clone(),
         sealed,
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     app.driver
-        .read(|state| show(state, &tenant, &name).map(Json))
+        .read(|state| find_secret(state, &tenant, &name).map(Json))
 }
 
 /// DELETE /v1/tenants/{tenant}/secrets/{secret}. Returns the removed secret.
@@ -90,9 +94,11 @@ pub async fn remove(
     Path((tenant, name)): Path<(String, String)>,
     key: IdempotencyKey,
 ) -> Result<Json<SecretView>, ApiError> {
-    let tenant = own(&identity, &tenant)?;
-    let removed = app.driver.read(|state| show(state, &tenant, &name))?;
+    let tenant = authorize_tenant(&identity, &tenant)?;
+    let removed = app
+        .driver
+        .read(|state| find_secret(state, &tenant, &name))?;
     let command = Command::RemoveSecret(commands::RemoveSecret { tenant, name });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     Ok(Json(removed))
 }

@@ -4,8 +4,8 @@
 //! would ask us first, and we allow nobody.
 
 use super::invitations::login;
-use crate::server::auth::{identify, secret_of};
-use crate::server::schema::{Answer, Types};
+use crate::server::auth::{identify, request_secret};
+use crate::server::schema::{DescribeResponse, OperationSchemas};
 use crate::server::session_codes::CODE_TTL;
 use crate::server::{ApiError, App, Call};
 use axum::Json;
@@ -29,17 +29,18 @@ impl<T: IntoResponse> IntoResponse for WithCookie<T> {
     }
 }
 
-impl<T: Answer> Answer for WithCookie<T> {
-    fn describe(types: &mut Types<'_>) {
+impl<T: DescribeResponse> DescribeResponse for WithCookie<T> {
+    fn describe(types: &mut OperationSchemas<'_>) {
         T::describe(types);
     }
 }
 
 /// The cookie of a session.
-pub fn cookie(app: &App, value: &str, rest: &str) -> Result<HeaderValue, ApiError> {
+pub fn cookie(app: &App, value: &str, attributes: &str) -> Result<HeaderValue, ApiError> {
     // Coordinators of a cluster answer by TLS alone.
     let secure = if app.member.is_some() { "; Secure" } else { "" };
-    let text = format!("{SESSION_COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{rest}");
+    let text =
+        format!("{SESSION_COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{attributes}");
     HeaderValue::from_str(&text)
         .map_err(|_| ApiError::invalid("the token has characters that no token has"))
 }
@@ -53,9 +54,9 @@ pub async fn begin(
     if code.is_none() && request.token.is_none() {
         return Err(ApiError::invalid("there is neither a token nor a code"));
     }
-    let secret = request.token.or_else(|| app.codes.take(code?));
-    let refused = || {
-        let what = if code.is_some() {
+    let secret = request.token.or_else(|| app.session_codes.take(code?));
+    let unauthenticated = || {
+        let credential = if code.is_some() {
             "the link"
         } else {
             "the token"
@@ -63,14 +64,14 @@ pub async fn begin(
         ApiError::new(
             axum::http::StatusCode::UNAUTHORIZED,
             "unauthenticated",
-            format!("{what} is unknown, or has ended"),
+            format!("{credential} is unknown, or has ended"),
         )
         .hint("get a new link with: platform open")
     };
-    let secret = secret.ok_or_else(refused)?;
+    let secret = secret.ok_or_else(unauthenticated)?;
     let identity = identify(&app, &secret, coordinator_driver::now_us());
     let identity = identity.filter(|identity| identity.role.includes(Role::Viewer));
-    let identity = identity.ok_or_else(refused)?;
+    let identity = identity.ok_or_else(unauthenticated)?;
     let cookie = cookie(&app, &secret, "")?;
     Ok(WithCookie(cookie, login(Call { app, identity }).await?))
 }
@@ -81,7 +82,8 @@ pub async fn end(
     method: Method,
     headers: HeaderMap,
 ) -> Result<WithCookie<()>, ApiError> {
-    let secret = secret_of(&method, &headers).filter(|secret| secret.starts_with(CONSOLE_PREFIX));
+    let secret =
+        request_secret(&method, &headers).filter(|secret| secret.starts_with(CONSOLE_PREFIX));
     if let Some(identity) =
         secret.and_then(|secret| identify(&app, secret, coordinator_driver::now_us()))
     {
@@ -99,10 +101,10 @@ pub async fn create_code(
     headers: HeaderMap,
 ) -> Result<Json<SessionCode>, ApiError> {
     identity.require(Role::Viewer)?;
-    let secret = secret_of(&method, &headers);
+    let secret = request_secret(&method, &headers);
     let secret = secret.ok_or_else(|| ApiError::internal("the caller has no token"))?;
     let code = join_secret()?;
-    app.codes.keep(code.clone(), secret.to_owned());
+    app.session_codes.insert(code.clone(), secret.to_owned());
     Ok(Json(SessionCode {
         code,
         ttl_ms: CODE_TTL.as_millis() as u64,

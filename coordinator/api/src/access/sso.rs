@@ -2,11 +2,11 @@
 
 use crate::server::{ApiError, Call, IdempotencyKey};
 use axum::Json;
-use coordinator_admission::Refusal;
-use coordinator_core::commands::{Command, EndAccess, LinkAccount, SetSignOn};
+use coordinator_admission::Rejection;
+use coordinator_core::commands::{Command, EndAccess, LinkAccount, SetSso};
 use coordinator_core::sso::Account;
 use coordinator_core::state::State;
-use coordinator_services::credentials::sso::Sealed;
+use coordinator_services::credentials::sso::SsoSecretKind;
 use coordinator_sso::{check_issuer, check_public_url};
 use platform_proto::http::{
     AccountLink, AccountList, AccountRevocation, AccountView, SignOnChange, SignOnChanged,
@@ -14,11 +14,11 @@ use platform_proto::http::{
 };
 use platform_spec::{Role, SignOnSettings, UserName};
 
-const LONGEST_CLIENT_SECRET_BYTES: usize = 4096;
+const MAX_CLIENT_SECRET_BYTES: usize = 4096;
 
 /// The settings as the policy shows them.
 pub fn policy(state: &State) -> Option<SignOnPolicy> {
-    state.sign_on_settings().ok().map(SignOnPolicy::from)
+    state.sso_settings().ok().map(SignOnPolicy::from)
 }
 
 fn settings_from_http(policy: SignOnPolicy) -> Result<SignOnSettings, ApiError> {
@@ -48,10 +48,10 @@ fn account_view(account: &Account) -> AccountView {
 }
 
 /// The accounts that these settings would change, as they would be.
-fn affected(state: &State, settings: Option<&SignOnSettings>) -> Vec<AccountView> {
+fn affected_accounts(state: &State, settings: Option<&SignOnSettings>) -> Vec<AccountView> {
     let changed = state.accounts().filter_map(|account| {
         let mut after = account.clone();
-        after.follow(settings);
+        after.apply_mapping(settings);
         (after != *account).then(|| account_view(&after))
     });
     changed.collect()
@@ -64,9 +64,9 @@ pub async fn set(
     Json(request): Json<SignOnChange>,
 ) -> Result<Json<SignOnChanged>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
-    let (before, sealed_before) = app.driver.read(|state| {
-        let sealed = state.sealed_client_secret().map(<[u8]>::to_vec);
-        (state.sign_on_settings().ok().cloned(), sealed)
+    let (before, previous_secret) = app.driver.read(|state| {
+        let sealed = state.encrypted_client_secret().map(<[u8]>::to_vec);
+        (state.sso_settings().ok().cloned(), sealed)
     });
     let mut settings = request.sign_on.map(settings_from_http).transpose()?;
     let mut sealed_secret = None;
@@ -77,13 +77,17 @@ pub async fn set(
             .is_some_and(|one| one.client_id == settings.client_id);
         sealed_secret = match request.client_secret.as_deref() {
             Some("") => None,
-            Some(secret) if secret.len() > LONGEST_CLIENT_SECRET_BYTES => {
+            Some(secret) if secret.len() > MAX_CLIENT_SECRET_BYTES => {
                 let message = format!("the client secret has {} bytes", secret.len());
-                return Err(ApiError::invalid(message)
-                    .allowed(format!("up to {LONGEST_CLIENT_SECRET_BYTES}")));
+                return Err(
+                    ApiError::invalid(message).allowed(format!("up to {MAX_CLIENT_SECRET_BYTES}"))
+                );
             }
-            Some(secret) => Some(app.sign_on.close(settings, Sealed::ClientSecret, secret)?),
-            None if is_same_client => sealed_before,
+            Some(secret) => Some(
+                app.sso
+                    .encrypt(settings, SsoSecretKind::ClientSecret, secret)?,
+            ),
+            None if is_same_client => previous_secret,
             None => {
                 return Err(
                     ApiError::invalid("a new issuer or client id needs its client secret").hint(
@@ -94,28 +98,30 @@ pub async fn set(
         };
         // The mapping can be changed while the provider is down.
         if before.is_none() || settings.scopes.is_empty() {
-            let offered = app.sign_on.provider.probe(&settings.issuer).await.map_err(|error| {
-                Refusal::refused(error.to_string())
+            let supported_scopes = app.sso.provider.probe(&settings.issuer).await.map_err(|error| {
+                Rejection::refused(error.to_string())
                     .hint("the issuer is the provider's URL without /.well-known/openid-configuration")
             })?;
             if settings.scopes.is_empty() {
-                settings.scopes = offered;
+                settings.scopes = supported_scopes;
             }
         }
     }
     let changed = SignOnChanged {
         sign_on: settings.as_ref().map(SignOnPolicy::from),
-        affected: app.driver.read(|state| affected(state, settings.as_ref())),
+        affected: app
+            .driver
+            .read(|state| affected_accounts(state, settings.as_ref())),
     };
-    let change = SetSignOn {
+    let change = SetSso {
         policy_version: request.version,
         settings: settings.map(Box::new),
         sealed_secret,
     };
     if request.dry_run {
-        app.driver.read(|state| state.check_sign_on(&change))?;
+        app.driver.read(|state| state.check_sso(&change))?;
     } else {
-        app.propose(&identity, key.checked()?, Command::SetSignOn(change))
+        app.propose(&identity, key.validate()?, Command::SetSignOn(change))
             .await?;
     }
     Ok(Json(changed))
@@ -144,7 +150,7 @@ pub async fn link(
     if request.dry_run {
         app.driver.read(|state| state.check_link(&link))?;
     } else {
-        app.propose(&identity, key.checked()?, Command::LinkAccount(link))
+        app.propose(&identity, key.validate()?, Command::LinkAccount(link))
             .await?;
     }
     Ok(Json(request))
@@ -164,7 +170,7 @@ pub async fn revoke(
             confirmed_us: None,
             reason: None,
         };
-        app.propose(&identity, key.checked()?, Command::EndAccess(end))
+        app.propose(&identity, key.validate()?, Command::EndAccess(end))
             .await?;
     }
     Ok(Json(

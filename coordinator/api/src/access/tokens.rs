@@ -32,7 +32,7 @@ pub fn view(app: &App, state: &State, token: &Token) -> TokenView {
         owner: creator.map(|actor| actor.trim_start_matches("user:").to_owned()),
         last_used_us: app.token_uses.last_us(state, &token.id),
         delegated: token.granted_by().is_some(),
-        suspended: token.holds(now_us) && !state.is_valid(token, now_us),
+        suspended: token.is_active(now_us) && !state.is_valid(token, now_us),
         dependents: Vec::new(),
     }
 }
@@ -55,7 +55,7 @@ pub fn administers(identity: &Identity, token: &Token) -> bool {
 /// Whether the token has the caller's name, or was delegated by them.
 fn is_own(state: &State, identity: &Identity, token: &Token) -> bool {
     let mut grantors = state.token_chain(token).filter_map(Token::granted_by);
-    token.role.is_a_users() && identity.owns(&token.user, &token.tenant)
+    token.role.is_user_role() && identity.owns(&token.user, &token.tenant)
         || grantors.any(|grantor| identity.owns(&grantor.user, &grantor.tenant))
 }
 
@@ -66,7 +66,7 @@ fn delegated_hash(state: &State, identity: &Identity) -> Option<String> {
 }
 
 /// Rejects the token of a run: the run's code must not get access that outlasts it.
-fn require_no_run(identity: &Identity) -> Result<(), ApiError> {
+fn reject_run_token(identity: &Identity) -> Result<(), ApiError> {
     match identity.run() {
         Some(run) => Err(ApiError::forbidden(format!(
             "the token of {run} cannot create or renew tokens"
@@ -89,7 +89,7 @@ fn expiry_us(identity: &Identity, ttl_ms: Option<u64>) -> Result<u64, ApiError> 
 }
 
 /// The grantor of a token that the caller creates. `None`: the token does not depend on the caller's access.
-fn grantor(app: &App, identity: &Identity, new: &New) -> Option<Box<Grantor>> {
+fn grantor(app: &App, identity: &Identity, new: &NewToken) -> Option<Box<Grantor>> {
     let is_delegated = match new.role {
         // Until all coordinators are upgraded, `created_by` stands in for the grantor.
         Role::Invitation => app.supports(INTEGRITY_LEVEL),
@@ -134,7 +134,7 @@ pub async fn create_token(
     Call { app, identity }: Call,
     Json(request): Json<TokenRequest>,
 ) -> Result<Json<TokenCreated>, ApiError> {
-    require_no_run(&identity)?;
+    reject_run_token(&identity)?;
     let role = Role::parse(&request.role).ok_or_else(|| {
         ApiError::invalid(format!("role {:?} is not known", request.role))
             .allowed("viewer, member, tenant-admin, platform-admin, agent, gateway")
@@ -150,7 +150,7 @@ pub async fn create_token(
         .hint(format!("use --tenant {}", identity.tenant)));
     }
     let user = UserName::new(&request.user)?;
-    let new = New {
+    let new = NewToken {
         user,
         tenant,
         role,
@@ -163,7 +163,7 @@ pub async fn create_token(
 }
 
 /// What a new token is for.
-pub struct New {
+pub struct NewToken {
     /// Who it speaks for.
     pub user: UserName,
     /// Tenant whose quota it uses.
@@ -179,7 +179,7 @@ pub struct New {
 pub async fn issue(
     app: &App,
     identity: &Identity,
-    new: New,
+    new: NewToken,
     command: impl FnOnce(String, Token) -> Command,
 ) -> Result<Json<TokenCreated>, ApiError> {
     let id = token_id()?;
@@ -229,7 +229,7 @@ pub async fn renew_token(
     key: IdempotencyKey,
     Json(request): Json<TokenRenewal>,
 ) -> Result<Json<TokenView>, ApiError> {
-    require_no_run(&identity)?;
+    reject_run_token(&identity)?;
     if !app.driver.read(|state| {
         state
             .token(&id)
@@ -244,7 +244,7 @@ pub async fn renew_token(
         id: id.clone(),
         expires_us,
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     Ok(Json(find_token(&app, &id)?))
 }
 
@@ -263,9 +263,9 @@ pub async fn revoke_token(
     Path(id): Path<String>,
     key: IdempotencyKey,
 ) -> Result<Json<TokenView>, ApiError> {
-    let dependents = revocation(&app, &identity, &id)?.dependents;
+    let dependents = preview_revocation(&app, &identity, &id)?.dependents;
     let command = Command::RevokeToken(commands::RevokeToken { id: id.clone() });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     Ok(Json(TokenView {
         dependents,
         ..find_token(&app, &id)?
@@ -277,11 +277,11 @@ pub async fn show_token(
     Call { app, identity }: Call,
     Path(id): Path<String>,
 ) -> Result<Json<TokenView>, ApiError> {
-    revocation(&app, &identity, &id).map(Json)
+    preview_revocation(&app, &identity, &id).map(Json)
 }
 
 /// A token that the caller may revoke, with the tokens that would end with it.
-fn revocation(app: &App, identity: &Identity, id: &str) -> Result<TokenView, ApiError> {
+fn preview_revocation(app: &App, identity: &Identity, id: &str) -> Result<TokenView, ApiError> {
     app.driver.read(|state| {
         let token = state.token(id)?;
         if !may_revoke(state, identity, token) {
@@ -292,7 +292,7 @@ fn revocation(app: &App, identity: &Identity, id: &str) -> Result<TokenView, Api
             );
         }
         let mut dependents =
-            state.tokens_ending_with(&token.user, coordinator_driver::now_us(), &|one| {
+            state.tokens_revoked_with(&token.user, coordinator_driver::now_us(), &|one| {
                 one.id == id
             });
         dependents.retain(|one| one != id);

@@ -2,12 +2,12 @@
 
 use super::storage;
 use crate::server::forwarding::subject;
-use crate::server::streaming::Octets;
+use crate::server::streaming::OctetStream;
 use crate::server::{ApiError, App, Call};
 use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
-use coordinator_core::cluster::{Holder, JoinToken, Joiner, LONGEST_JOIN_US};
+use coordinator_core::cluster::{CredentialHolder, JoinToken, Joiner, MAX_JOIN_TOKEN_TTL_US};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::{Event, State as CoreState};
 use coordinator_driver::Caller;
@@ -52,12 +52,12 @@ pub async fn show(Call { app, identity }: Call) -> Result<Json<ClusterView>, Api
 
 async fn membership(app: &App) -> Result<Json<ClusterView>, ApiError> {
     let status = app.driver.status().await?;
-    let in_group: BTreeMap<u64, &MemberStatus> =
+    let raft_members: BTreeMap<u64, &MemberStatus> =
         status.members.iter().map(|one| (one.id, one)).collect();
-    let view = |id: u64, address: String, feature_level: u32, belongs: bool| {
-        let member = in_group.get(&id);
+    let view = |id: u64, address: String, feature_level: u32, is_registered: bool| {
+        let member = raft_members.get(&id);
         let state = match member {
-            Some(_) if !belongs => "leaving",
+            Some(_) if !is_registered => "leaving",
             Some(_) if id == status.id && status.role == RaftRole::Leader => "leader",
             Some(member) if member.is_voter => "voter",
             Some(_) => "learner",
@@ -68,7 +68,7 @@ async fn membership(app: &App) -> Result<Json<ClusterView>, ApiError> {
             id,
             address,
             state: state.to_owned(),
-            heard: member.and_then(|member| member.is_heard).unwrap_or(false),
+            heard: member.and_then(|member| member.is_active).unwrap_or(false),
             behind_entries: status.last_index.saturating_sub(matched),
             feature_level,
         }
@@ -82,7 +82,7 @@ async fn membership(app: &App) -> Result<Json<ClusterView>, ApiError> {
         (known.collect::<Vec<_>>(), cluster.feature_level)
     });
     if app.member.is_some() {
-        for id in in_group.keys() {
+        for id in raft_members.keys() {
             if coordinators.iter().all(|known| known.id != *id) {
                 coordinators.push(view(*id, String::new(), 0, false));
             }
@@ -99,10 +99,7 @@ async fn membership(app: &App) -> Result<Json<ClusterView>, ApiError> {
         feature_level,
         coordinators,
         storage: None,
-        authority: app
-            .member
-            .as_ref()
-            .map(|member| member.authority.fingerprint()),
+        authority: app.member.as_ref().map(|member| member.ca.fingerprint()),
     }))
 }
 
@@ -131,7 +128,7 @@ pub async fn create_token(
     };
     let secret = secrets::join_secret()?;
     // A minute less than the maximum, because clocks may differ.
-    let expires_us = coordinator_driver::now_us() + LONGEST_JOIN_US - 60_000_000;
+    let expires_us = coordinator_driver::now_us() + MAX_JOIN_TOKEN_TTL_US - 60_000_000;
     let token = JoinToken {
         id: format!("join-{}", secrets::credential_id()?),
         joiner,
@@ -144,9 +141,13 @@ pub async fn create_token(
         Command::CreateJoinToken(commands::CreateJoinToken { hash, token }),
     )
     .await?;
-    let authority = member.authority.fingerprint();
+    let authority = member.ca.fingerprint();
     Ok(Json(JoinTokenCreated {
-        token: platform_transport::JoinToken { secret, authority }.to_string(),
+        token: platform_transport::JoinToken {
+            secret,
+            ca_fingerprint: authority,
+        }
+        .to_string(),
         expires_us,
         addresses: addresses(&app).into_values().collect(),
     }))
@@ -154,7 +155,7 @@ pub async fn create_token(
 
 /// GET /v1/authority.
 pub async fn authority(State(app): State<App>) -> Result<Json<AuthorityView>, ApiError> {
-    let certificate = member(&app)?.authority.certificate_pem().to_owned();
+    let certificate = member(&app)?.ca.certificate_pem().to_owned();
     Ok(Json(AuthorityView { certificate }))
 }
 
@@ -166,7 +167,7 @@ pub async fn join(
 ) -> Result<Json<JoinAnswer>, ApiError> {
     let member = member(&app)?;
     let hash = hash_secret(&request.secret);
-    check_replaces_nobody(&app, &hash, &headers)?;
+    check_no_other_agent(&app, &hash, &headers)?;
     // A join token admits one key. A second request with the same key gets the same answer: its client has lost the
     // first.
     let key = hash_secret(&format!("{hash}{}", request.certificate_request));
@@ -182,17 +183,17 @@ pub async fn join(
             credential,
             coordinator,
         }) => (credential.clone(), *coordinator),
-        Some(Event::Rejected { refusal }) => return Err(refusal.clone().into()),
+        Some(Event::Rejected { refusal: rejection }) => return Err(rejection.clone().into()),
         _ => return Err(ApiError::internal("a join that did nothing")),
     };
     let holder = app
         .driver
         .read(|state| state.cluster().credentials.get(&credential).cloned());
     let party = match holder {
-        Some(Holder::Coordinator { id }) => Party::Coordinator(id),
-        Some(Holder::Agent { node }) => {
+        Some(CredentialHolder::Coordinator { id }) => Party::Coordinator(id),
+        Some(CredentialHolder::Agent { node }) => {
             // The join has revoked the credential that opened the session.
-            app.hub.end_session(&node);
+            app.agent_sessions.end_session(&node);
             Party::Agent(node.to_string())
         }
         None => return Err(ApiError::forbidden("whoever joined was revoked since")),
@@ -203,24 +204,24 @@ pub async fn join(
     };
     Ok(Json(JoinAnswer {
         credential,
-        certificate: certify(member, &request.certificate_request, &subject)?,
-        authority: member.authority.certificate_pem().to_owned(),
+        certificate: sign_certificate(member, &request.certificate_request, &subject)?,
+        authority: member.ca.certificate_pem().to_owned(),
         coordinators: addresses(&app),
         coordinator: id.map(|id| NewCoordinator {
             id,
-            authority_key: member.authority.key_pem().to_owned(),
+            authority_key: member.ca.key_pem().to_owned(),
         }),
     }))
 }
 
 /// Refuses to join a node whose agent is connected, unless the same agent joins again: two agents with one name would
 /// both start the runs of the node.
-fn check_replaces_nobody(app: &App, hash: &str, headers: &HeaderMap) -> Result<(), ApiError> {
+fn check_no_other_agent(app: &App, hash: &str, headers: &HeaderMap) -> Result<(), ApiError> {
     let token = |state: &CoreState| state.cluster().join_tokens.get(hash).cloned();
     let Some(Joiner::Agent { node }) = app.driver.read(token).map(|token| token.joiner) else {
         return Ok(());
     };
-    let live = app.hub.live_agent(&node, app.lease / 3);
+    let live = app.agent_sessions.live_agent(&node, app.lease / 3);
     let is_another = match (agent_key_hash(headers), live.and_then(|live| live.key_hash)) {
         (Some(own), Some(live)) => own != live,
         // One of the agents has no key because its version is older, or no agent is connected.
@@ -241,10 +242,10 @@ fn check_replaces_nobody(app: &App, hash: &str, headers: &HeaderMap) -> Result<(
 }
 
 /// Signs a certificate request. Coordinators choose the host names in their own certificates.
-fn certify(member: &Member, request: &str, subject: &Subject) -> Result<String, ApiError> {
+fn sign_certificate(member: &Member, request: &str, subject: &Subject) -> Result<String, ApiError> {
     member
-        .authority
-        .certify(request, subject, &[], SystemTime::now())
+        .ca
+        .issue(request, subject, &[], SystemTime::now())
         .map_err(|error| {
             ApiError::invalid(format!("the certificate request cannot be used: {error}"))
                 .allowed("PKCS #10 in PEM, signed by its own key")
@@ -252,7 +253,7 @@ fn certify(member: &Member, request: &str, subject: &Subject) -> Result<String, 
 }
 
 /// The coordinator or agent that has sent a certificate which is not revoked.
-fn certified(
+fn authenticate_certificate(
     app: &App,
     caller: Option<&ConnectInfo<Caller>>,
     headers: &HeaderMap,
@@ -266,17 +267,17 @@ fn certified(
         .hint("join again: platform cluster token")
     };
     let subject = subject(caller, headers).ok_or_else(unknown)?;
-    is_known(app, &subject)
+    has_valid_credential(app, &subject)
         .then_some(subject)
         .ok_or_else(unknown)
 }
 
 /// Whether a credential has not been revoked.
-pub fn is_known(app: &App, subject: &Subject) -> bool {
+pub fn has_valid_credential(app: &App, subject: &Subject) -> bool {
     let holder = match &subject.party {
-        Party::Coordinator(id) => Holder::Coordinator { id: *id },
+        Party::Coordinator(id) => CredentialHolder::Coordinator { id: *id },
         Party::Agent(node) => match NodeName::new(node) {
-            Ok(node) => Holder::Agent { node },
+            Ok(node) => CredentialHolder::Agent { node },
             Err(_) => return false,
         },
         // Coordinators identify gateways by their token. Only nodes use a gateway's certificate.
@@ -284,7 +285,7 @@ pub fn is_known(app: &App, subject: &Subject) -> bool {
     };
     let credential = &subject.credential;
     app.driver
-        .read(|state| state.cluster().knows(credential, &holder))
+        .read(|state| state.cluster().is_credential_of(credential, &holder))
 }
 
 /// POST /v1/certificates.
@@ -294,9 +295,9 @@ pub async fn renew(
     headers: HeaderMap,
     Json(request): Json<RenewalRequest>,
 ) -> Result<Json<RenewalAnswer>, ApiError> {
-    let subject = certified(&app, caller.as_deref(), &headers)?;
+    let subject = authenticate_certificate(&app, caller.as_deref(), &headers)?;
     Ok(Json(RenewalAnswer {
-        certificate: certify(member(&app)?, &request.certificate_request, &subject)?,
+        certificate: sign_certificate(member(&app)?, &request.certificate_request, &subject)?,
         coordinators: addresses(&app),
     }))
 }
@@ -313,7 +314,7 @@ pub async fn certify_gateway(
         credential: identity.token,
     };
     Ok(Json(RenewalAnswer {
-        certificate: certify(member(&app)?, &request.certificate_request, &subject)?,
+        certificate: sign_certificate(member(&app)?, &request.certificate_request, &subject)?,
         coordinators: addresses(&app),
     }))
 }
@@ -325,7 +326,8 @@ pub async fn announce(
     headers: HeaderMap,
     Json(announcement): Json<CoordinatorAnnouncement>,
 ) -> Result<Json<ClusterView>, ApiError> {
-    let Party::Coordinator(id) = certified(&app, caller.as_deref(), &headers)?.party else {
+    let Party::Coordinator(id) = authenticate_certificate(&app, caller.as_deref(), &headers)?.party
+    else {
         return Err(ApiError::forbidden("only a coordinator announces itself"));
     };
     let command = Command::SetCoordinator(commands::SetCoordinator {
@@ -335,8 +337,8 @@ pub async fn announce(
     });
     let actor = format!("coordinator:{id}");
     let applied = app.driver.propose(actor, None, command).await?;
-    if let Some(Event::Rejected { refusal }) = applied.events.first() {
-        return Err(refusal.clone().into());
+    if let Some(Event::Rejected { refusal: rejection }) = applied.events.first() {
+        return Err(rejection.clone().into());
     }
     membership(&app).await
 }
@@ -349,7 +351,8 @@ pub async fn set_leader(
     identity.require(Role::PlatformAdmin)?;
     let status = app.driver.status().await?;
     let to = request.coordinator;
-    let can_lead = |one: &&MemberStatus| one.id == to && one.is_voter && one.is_heard == Some(true);
+    let can_lead =
+        |one: &&MemberStatus| one.id == to && one.is_voter && one.is_active == Some(true);
     if !status.members.iter().any(|one| can_lead(&one)) {
         return Err(ApiError::new(
             http::StatusCode::CONFLICT,
@@ -359,7 +362,7 @@ pub async fn set_leader(
         .allowed("one that votes and is heard")
         .hint("see them with: platform cluster status"));
     }
-    app.driver.transfer_lead(to)?;
+    app.driver.transfer_leader(to)?;
     membership(&app).await
 }
 
@@ -383,18 +386,23 @@ pub async fn remove(
     identity.require(Role::PlatformAdmin)?;
     let removal = app.replication.lock_removal().await;
     let status = app.driver.status().await?;
-    let rest = status
+    let remaining = status
         .members
         .iter()
         .filter(|one| one.is_voter && one.id != id);
-    let (voters, heard) = rest.fold((0, 0), |(voters, heard), one| {
-        (voters + 1, heard + usize::from(one.is_heard == Some(true)))
+    let (voters, reachable) = remaining.fold((0, 0), |(voters, reachable), one| {
+        (
+            voters + 1,
+            reachable + usize::from(one.is_active == Some(true)),
+        )
     });
-    if heard <= voters / 2 {
+    if reachable <= voters / 2 {
         return Err(ApiError::new(
             http::StatusCode::CONFLICT,
             "conflict",
-            format!("without coordinator {id} only {heard} of {voters} could agree on anything"),
+            format!(
+                "without coordinator {id} only {reachable} of {voters} could agree on anything"
+            ),
         )
         .allowed("a coordinator without which a majority is heard")
         .hint("bring another one back, or add one, first"));
@@ -431,35 +439,35 @@ pub async fn revoke(
         Command::RevokeAgent(commands::RevokeAgent { node: node.clone() }),
     )
     .await?;
-    app.hub.end_session(&node);
+    app.agent_sessions.end_session(&node);
     membership(&app).await
 }
 
 /// GET /v1/cluster/snapshot. Returns the current state as a file that `platform cluster restore` reads.
-pub async fn snapshot(Call { app, identity }: Call) -> Result<Octets, ApiError> {
+pub async fn snapshot(Call { app, identity }: Call) -> Result<OctetStream, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let file = app.driver.snapshot().await?;
     let file = tokio::fs::File::from_std(file);
     let body = axum::body::Body::from_stream(tokio_util::io::ReaderStream::new(file));
-    Ok(Octets::new(body))
+    Ok(OctetStream::new(body))
 }
 
 /// Records the first coordinator in the state, once.
-pub async fn found(app: &App, member: &Member) -> Result<(), ApiError> {
-    let is_founded = app
+pub async fn bootstrap(app: &App, member: &Member) -> Result<(), ApiError> {
+    let is_initialized = app
         .driver
         .read(|state| !state.cluster().coordinators.is_empty());
-    if is_founded {
+    if is_initialized {
         return Ok(());
     }
     let command = Command::FoundCluster(commands::FoundCluster {
-        address: member.card.address.clone(),
+        address: member.info.address.clone(),
         feature_level: FEATURE_LEVEL,
-        credential: member.card.credential.clone(),
+        credential: member.info.credential.clone(),
     });
     let applied = app.driver.propose(LEADER, None, command).await?;
     match applied.events.first() {
-        Some(Event::Rejected { refusal }) => Err(refusal.clone().into()),
+        Some(Event::Rejected { refusal: rejection }) => Err(rejection.clone().into()),
         _ => Ok(()),
     }
 }

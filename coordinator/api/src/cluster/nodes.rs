@@ -7,13 +7,13 @@ use axum::extract::{Path, State};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::unknown_node;
 use platform_proto::http::{NodeChange, NodeList, NodeRequest, NodeView};
-use platform_spec::{DeviceId, NodeName, Role, TRUE_END_LEVEL};
+use platform_spec::{ACTUAL_END_TIME_LEVEL, DeviceId, NodeName, Role};
 
 /// Default time until a drain stops the remaining runs: long enough for a checkpoint.
 const DEFAULT_DRAIN_MS: u64 = 10 * 60 * 1000;
 
 fn view(app: &App, name: &NodeName) -> Result<NodeView, ApiError> {
-    let seen = app.hub.seen(name);
+    let seen = app.agent_sessions.node_telemetry(name);
     app.driver.read(|state| match state.nodes().get(name) {
         Some(node) => Ok(node::node_view(node, seen.as_ref())),
         None => Err(unknown_node(name.as_str(), state.nodes().keys()).into()),
@@ -26,7 +26,14 @@ pub async fn list(State(app): State<App>) -> Json<NodeList> {
         state
             .nodes()
             .values()
-            .map(|node| node::node_view(node, app.hub.seen(&node.description.name).as_ref()))
+            .map(|node| {
+                node::node_view(
+                    node,
+                    app.agent_sessions
+                        .node_telemetry(&node.description.name)
+                        .as_ref(),
+                )
+            })
             .collect()
     });
     Json(NodeList { nodes })
@@ -41,16 +48,16 @@ pub async fn show(
 }
 
 /// What a change of a node was asked with.
-struct Asked {
+struct NodeOperation {
     call: Call,
     key: IdempotencyKey,
     name: NodeName,
     request: NodeRequest,
 }
 
-impl Asked {
+impl NodeOperation {
     /// Only platform administrators change nodes.
-    fn by(
+    fn authorize(
         call: Call,
         Path(node): Path<String>,
         key: IdempotencyKey,
@@ -72,11 +79,11 @@ impl Asked {
     }
 
     /// Does it, unless this is a dry run. `evicts`: the runs of the node end.
-    async fn change(self, command: Command, evicts: bool) -> Result<Json<NodeChange>, ApiError> {
+    async fn apply(self, command: Command, evicts: bool) -> Result<Json<NodeChange>, ApiError> {
         let Call { app, identity } = &self.call;
         let before = view(app, &self.name)?;
         if !self.request.dry_run {
-            app.propose(identity, self.key.checked()?, command).await?;
+            app.propose(identity, self.key.validate()?, command).await?;
         }
         Ok(Json(NodeChange {
             node: view(app, &self.name)?,
@@ -93,8 +100,8 @@ impl Asked {
         self.call.app.driver.read(|state| {
             let found = state.nodes().get(&self.name);
             let unknown = || unknown_node(self.name.as_str(), state.nodes().keys());
-            let device = health::device_named(found.ok_or_else(unknown)?, text);
-            state.faults_with(&self.name, &device)?;
+            let device = health::resolve_device(found.ok_or_else(unknown)?, text);
+            state.node_faults_for_device(&self.name, &device)?;
             Ok(device)
         })
     }
@@ -107,11 +114,11 @@ pub async fn cordon(
     key: IdempotencyKey,
     request: Json<NodeRequest>,
 ) -> Result<Json<NodeChange>, ApiError> {
-    let asked = Asked::by(call, node, key, request)?;
-    let node = asked.name.clone();
-    let reason = asked.reason();
+    let operation = NodeOperation::authorize(call, node, key, request)?;
+    let node = operation.name.clone();
+    let reason = operation.reason();
     let command = Command::Cordon(commands::Cordon { node, reason });
-    asked.change(command, false).await
+    operation.apply(command, false).await
 }
 
 /// POST /v1/nodes/{node}/uncordon.
@@ -121,10 +128,10 @@ pub async fn uncordon(
     key: IdempotencyKey,
     request: Json<NodeRequest>,
 ) -> Result<Json<NodeChange>, ApiError> {
-    let asked = Asked::by(call, node, key, request)?;
-    let node = asked.name.clone();
+    let operation = NodeOperation::authorize(call, node, key, request)?;
+    let node = operation.name.clone();
     let command = Command::Uncordon(commands::Uncordon { node });
-    asked.change(command, false).await
+    operation.apply(command, false).await
 }
 
 /// POST /v1/nodes/{node}/give-up.
@@ -134,18 +141,18 @@ pub async fn give_up(
     key: IdempotencyKey,
     request: Json<NodeRequest>,
 ) -> Result<Json<NodeChange>, ApiError> {
-    let asked = Asked::by(call, node, key, request)?;
-    let node = asked.name.clone();
-    let silent_since_us = asked.call.app.driver.read(|state| {
+    let operation = NodeOperation::authorize(call, node, key, request)?;
+    let node = operation.name.clone();
+    let silent_since_us = operation.call.app.driver.read(|state| {
         let lost_us = state.nodes().get(&node)?.lost_us;
-        lost_us.filter(|_| state.cluster().supports(TRUE_END_LEVEL))
+        lost_us.filter(|_| state.cluster().supports(ACTUAL_END_TIME_LEVEL))
     });
     let command = Command::GiveUp(commands::GiveUp {
         silent_since_us,
         node,
-        reason: asked.reason(),
+        reason: operation.reason(),
     });
-    asked.change(command, true).await
+    operation.apply(command, true).await
 }
 
 /// POST /v1/nodes/{node}/drain.
@@ -155,14 +162,14 @@ pub async fn drain(
     key: IdempotencyKey,
     request: Json<NodeRequest>,
 ) -> Result<Json<NodeChange>, ApiError> {
-    let asked = Asked::by(call, node, key, request)?;
-    let node = asked.name.clone();
+    let operation = NodeOperation::authorize(call, node, key, request)?;
+    let node = operation.name.clone();
     let command = Command::Drain(commands::Drain {
         node,
-        reason: asked.reason(),
-        grace_ms: asked.request.deadline_ms.unwrap_or(DEFAULT_DRAIN_MS),
+        reason: operation.reason(),
+        grace_ms: operation.request.deadline_ms.unwrap_or(DEFAULT_DRAIN_MS),
     });
-    asked.change(command, true).await
+    operation.apply(command, true).await
 }
 
 /// POST /v1/nodes/{node}/quarantine.
@@ -172,17 +179,17 @@ pub async fn quarantine(
     key: IdempotencyKey,
     request: Json<NodeRequest>,
 ) -> Result<Json<NodeChange>, ApiError> {
-    let asked = Asked::by(call, node, key, request)?;
-    let node = asked.name.clone();
-    let device = asked.device()?;
-    let mut devices = view(&asked.call.app, &node)?.devices.into_iter();
+    let operation = NodeOperation::authorize(call, node, key, request)?;
+    let node = operation.name.clone();
+    let device = operation.device()?;
+    let mut devices = view(&operation.call.app, &node)?.devices.into_iter();
     let found = devices.find(|known| *known.id == *device.0);
     let command = Command::Quarantine(commands::Quarantine {
         node,
         device,
-        reason: asked.reason(),
+        reason: operation.reason(),
     });
-    let Json(change) = asked.change(command, false).await?;
+    let Json(change) = operation.apply(command, false).await?;
     Ok(Json(NodeChange {
         affected_runs: found.map(|found| found.runs).unwrap_or_default(),
         ..change
@@ -196,9 +203,9 @@ pub async fn release(
     key: IdempotencyKey,
     request: Json<NodeRequest>,
 ) -> Result<Json<NodeChange>, ApiError> {
-    let asked = Asked::by(call, node, key, request)?;
-    let node = asked.name.clone();
-    let device = asked.device()?;
+    let operation = NodeOperation::authorize(call, node, key, request)?;
+    let node = operation.name.clone();
+    let device = operation.device()?;
     let command = Command::ReleaseDevice(commands::ReleaseDevice { node, device });
-    asked.change(command, false).await
+    operation.apply(command, false).await
 }

@@ -44,7 +44,7 @@ impl From<DeliveryError> for ApiError {
 }
 
 /// The caller as an owner. A run's program is none: a channel that it added would outlive the run.
-fn caller(identity: &Identity) -> Result<ChannelOwner, ApiError> {
+fn caller_as_owner(identity: &Identity) -> Result<ChannelOwner, ApiError> {
     match identity.run() {
         Some(run) => Err(
             ApiError::forbidden(format!("the token of {run} cannot use channels"))
@@ -57,8 +57,12 @@ fn caller(identity: &Identity) -> Result<ChannelOwner, ApiError> {
     }
 }
 
-fn key_of(identity: &Identity, name: String, query: &OwnerQuery) -> Result<ChannelKey, ApiError> {
-    let own = caller(identity)?;
+fn channel_key(
+    identity: &Identity,
+    name: String,
+    query: &OwnerQuery,
+) -> Result<ChannelKey, ApiError> {
+    let own = caller_as_owner(identity)?;
     let owner = match query
         .owner
         .as_deref()
@@ -83,7 +87,7 @@ fn key_of(identity: &Identity, name: String, query: &OwnerQuery) -> Result<Chann
 fn view(state: &State, channel: &Channel) -> ChannelView {
     let (queue, failure) = (&channel.queue, channel.queue.failure.as_ref());
     let role = state.role_of_owner(&channel.key.owner, coordinator_driver::now_us());
-    let standing = match (role, failure, queue.undelivered()) {
+    let status = match (role, failure, queue.undelivered()) {
         (None, ..) => "no-access",
         (_, Some(_), _) => "failing",
         (_, None, 0) => "idle",
@@ -99,7 +103,7 @@ fn view(state: &State, channel: &Channel) -> ChannelView {
             .iter()
             .map(|one| one.as_str().to_owned())
             .collect(),
-        state: standing.to_owned(),
+        state: status.to_owned(),
         waiting: queue.undelivered(),
         dropped: queue.dropped(),
         delivered_us: queue.delivered_us,
@@ -108,8 +112,11 @@ fn view(state: &State, channel: &Channel) -> ChannelView {
     }
 }
 
-fn view_of(state: &State, key: &ChannelKey) -> Result<Json<ChannelView>, ApiError> {
-    Ok(Json(view(state, state.notifications().named(key)?)))
+fn find_channel(state: &State, key: &ChannelKey) -> Result<Json<ChannelView>, ApiError> {
+    Ok(Json(view(
+        state,
+        state.notifications().channel_by_key(key)?,
+    )))
 }
 
 fn topics(names: &[String], owner: &ChannelOwner) -> Result<Vec<Topic>, ApiError> {
@@ -119,12 +126,12 @@ fn topics(names: &[String], owner: &ChannelOwner) -> Result<Vec<Topic>, ApiError
             ApiError::invalid(format!("topic {unknown:?} is not known")).allowed(known.join(", "))
         );
     }
-    let not_by_default = match owner {
+    let opt_in = match owner {
         ChannelOwner::User(..) => [Topic::Node, Topic::Report],
         ChannelOwner::PlatformTeam => [Topic::RunEnded, Topic::Buddy],
     };
     let chosen = Topic::ALL.into_iter().filter(|topic| match names {
-        [] => !not_by_default.contains(topic),
+        [] => !opt_in.contains(topic),
         _ => names.iter().any(|name| name == topic.as_str()),
     });
     Ok(chosen.collect())
@@ -154,7 +161,7 @@ pub async fn list(
     Call { app, identity }: Call,
     Query(ChannelsQuery { all }): Query<ChannelsQuery>,
 ) -> Result<Json<ChannelList>, ApiError> {
-    let own = caller(&identity)?;
+    let own = caller_as_owner(&identity)?;
     if all {
         identity.require(Role::PlatformAdmin)?;
     }
@@ -175,8 +182,8 @@ pub async fn show(
     Path(name): Path<String>,
     Query(query): Query<OwnerQuery>,
 ) -> Result<Json<ChannelView>, ApiError> {
-    let key = key_of(&identity, name, &query)?;
-    app.driver.read(|state| view_of(state, &key))
+    let key = channel_key(&identity, name, &query)?;
+    app.driver.read(|state| find_channel(state, &key))
 }
 
 /// PUT /v1/notifications/channels/{channel}.
@@ -184,18 +191,18 @@ pub async fn set(
     Call { app, identity }: Call,
     Path(name): Path<String>,
     Query(query): Query<OwnerQuery>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     Json(request): Json<ChannelRequest>,
 ) -> Result<Json<ChannelView>, ApiError> {
-    let key = key_of(&identity, name, &query)?;
+    let key = channel_key(&identity, name, &query)?;
     let (topics, destination) = (topics(&request.topics, &key.owner)?, destination(&request)?);
     let settings = app
         .driver
-        .read(|state| channels::settings(state, &app.seal));
+        .read(|state| channels::settings(state, &app.cipher));
     let target = ChannelTarget {
         kind: request.kind,
         shown: destination.check(&settings).await?,
-        sealed: channels::seal_destination(&app.seal, &destination)?,
+        sealed: channels::encrypt_destination(&app.cipher, &destination)?,
     };
     let command = Command::SetChannel(SetChannel {
         key: key.clone(),
@@ -203,8 +210,9 @@ pub async fn set(
         topics,
         replace: request.replace,
     });
-    app.propose(&identity, once.checked()?, command).await?;
-    app.driver.read(|state| view_of(state, &key))
+    app.propose(&identity, idempotency_key.validate()?, command)
+        .await?;
+    app.driver.read(|state| find_channel(state, &key))
 }
 
 /// DELETE /v1/notifications/channels/{channel}. Returns the removed channel.
@@ -212,12 +220,13 @@ pub async fn remove(
     Call { app, identity }: Call,
     Path(name): Path<String>,
     Query(query): Query<OwnerQuery>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
 ) -> Result<Json<ChannelView>, ApiError> {
-    let key = key_of(&identity, name, &query)?;
-    let removed = app.driver.read(|state| view_of(state, &key))?;
+    let key = channel_key(&identity, name, &query)?;
+    let removed = app.driver.read(|state| find_channel(state, &key))?;
     let command = Command::RemoveChannel(RemoveChannel { key });
-    app.propose(&identity, once.checked()?, command).await?;
+    app.propose(&identity, idempotency_key.validate()?, command)
+        .await?;
     Ok(removed)
 }
 
@@ -227,10 +236,10 @@ pub async fn test(
     Path(name): Path<String>,
     Query(query): Query<OwnerQuery>,
 ) -> Result<Json<ChannelTest>, ApiError> {
-    let key = key_of(&identity, name, &query)?;
+    let key = channel_key(&identity, name, &query)?;
     let receiver = app.driver.read(|state| {
-        let channel = state.notifications().named(&key);
-        channel.map(|channel| Receiver::of(state, &app.seal, channel))
+        let channel = state.notifications().channel_by_key(&key);
+        channel.map(|channel| Receiver::new(state, &app.cipher, channel))
     })?;
     let at_us = coordinator_driver::now_us();
     let message = Message {
@@ -275,10 +284,11 @@ fn settings_view(state: &State) -> NotificationSettings {
 
 async fn change_settings(
     Call { app, identity }: Call,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     command: Command,
 ) -> Result<Json<NotificationSettings>, ApiError> {
-    app.propose(&identity, once.checked()?, command).await?;
+    app.propose(&identity, idempotency_key.validate()?, command)
+        .await?;
     Ok(Json(app.driver.read(settings_view)))
 }
 
@@ -291,7 +301,7 @@ pub async fn settings(call: Call) -> Result<Json<NotificationSettings>, ApiError
 /// PUT /v1/notifications/mail-server.
 pub async fn set_mail_server(
     call: Call,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     Json(request): Json<MailServerRequest>,
 ) -> Result<Json<NotificationSettings>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
@@ -302,14 +312,14 @@ pub async fn set_mail_server(
                 .allowed("both, or neither"),
         );
     }
-    let usual_port = match request.security.as_str() {
+    let default_port = match request.security.as_str() {
         "starttls" => 587,
         "tls" => 465,
         _ => 25,
     };
     let server = MailServer {
         host: request.host,
-        port: request.port.unwrap_or(usual_port),
+        port: request.port.unwrap_or(default_port),
         security: request.security,
         from: request.from,
         login: request.user.zip(password),
@@ -322,20 +332,28 @@ pub async fn set_mail_server(
         security: server.security,
         from: server.from,
         user,
-        sealed_password: channels::seal_password(&call.app.seal, &password.unwrap_or_default())?,
+        sealed_password: channels::encrypt_password(
+            &call.app.cipher,
+            &password.unwrap_or_default(),
+        )?,
     }));
-    change_settings(call, once, Command::SetMailServer(SetMailServer { mail })).await
+    change_settings(
+        call,
+        idempotency_key,
+        Command::SetMailServer(SetMailServer { mail }),
+    )
+    .await
 }
 
 /// DELETE /v1/notifications/mail-server.
 pub async fn remove_mail_server(
     call: Call,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
 ) -> Result<Json<NotificationSettings>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
     change_settings(
         call,
-        once,
+        idempotency_key,
         Command::SetMailServer(SetMailServer { mail: None }),
     )
     .await
@@ -344,7 +362,7 @@ pub async fn remove_mail_server(
 /// POST /v1/notifications/networks.
 pub async fn allow_network(
     call: Call,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     Json(request): Json<NetworkRequest>,
 ) -> Result<Json<NotificationSettings>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
@@ -352,5 +370,5 @@ pub async fn allow_network(
         network: coordinator_delivery::parse_network(&request.network)?,
         is_allowed: request.allowed,
     });
-    change_settings(call, once, command).await
+    change_settings(call, idempotency_key, command).await
 }

@@ -18,7 +18,7 @@ use platform_spec::{Exception, Policy, Pool, PoolName, PoolOrder, Role, TenantNa
 use std::collections::BTreeMap;
 
 /// Most runs that one test of a policy checks: it takes a few milliseconds, in which no change is applied.
-const MOST_REHEARSED: usize = 10_000;
+const MAX_POLICY_TEST_RUNS: usize = 10_000;
 
 fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> TenantView {
     let tenant = state.tenants().get(name);
@@ -45,11 +45,11 @@ fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> Te
             .filter(|_| identity.may_see(name))
             .into_iter()
             .flat_map(|tenant| &tenant.exceptions)
-            .map(|(exception, allowance)| ExceptionView {
+            .map(|(exception, grant)| ExceptionView {
                 exception: exception.as_str().to_owned(),
-                reason: allowance.reason.clone(),
-                by: allowance.by.clone(),
-                since_us: allowance.since_us,
+                reason: grant.reason.clone(),
+                by: grant.by.clone(),
+                since_us: grant.since_us,
             })
             .collect(),
     }
@@ -79,7 +79,7 @@ pub async fn create_tenant(
     let parent = request.parent.as_deref().map(TenantName::new).transpose()?;
     app.propose(
         &identity,
-        key.checked()?,
+        key.validate()?,
         Command::CreateTenant(commands::CreateTenant {
             tenant: tenant.clone(),
             parent,
@@ -126,7 +126,7 @@ pub async fn set_tenant(
         parent,
         weight: request.weight,
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     let view = |state: &Replicated| tenant_view(state, &identity, &tenant);
     Ok(Json(app.driver.read(view)))
 }
@@ -134,20 +134,20 @@ pub async fn set_tenant(
 /// PUT /v1/tenants/{tenant}/exceptions/{exception}.
 pub async fn allow(
     Call { app, identity }: Call,
-    Path(named): Path<(String, String)>,
+    Path(path): Path<(String, String)>,
     key: IdempotencyKey,
     Json(request): Json<ExceptionRequest>,
 ) -> Result<Json<TenantView>, ApiError> {
-    set_exception(&app, &identity, named, &key, Some(request.reason)).await
+    set_exception(&app, &identity, path, &key, Some(request.reason)).await
 }
 
 /// DELETE /v1/tenants/{tenant}/exceptions/{exception}.
 pub async fn disallow(
     Call { app, identity }: Call,
-    Path(named): Path<(String, String)>,
+    Path(path): Path<(String, String)>,
     key: IdempotencyKey,
 ) -> Result<Json<TenantView>, ApiError> {
-    set_exception(&app, &identity, named, &key, None).await
+    set_exception(&app, &identity, path, &key, None).await
 }
 
 async fn set_exception(
@@ -170,7 +170,7 @@ async fn set_exception(
         exception,
         reason,
     });
-    app.propose(identity, key.checked()?, command).await?;
+    app.propose(identity, key.validate()?, command).await?;
     let view = |state: &Replicated| tenant_view(state, identity, &tenant);
     Ok(Json(app.driver.read(view)))
 }
@@ -214,7 +214,7 @@ pub async fn set_quota(
         // The trial makes many plans. Use a copy of the state, so that other requests do not wait.
         let (view, copy) = app.driver.read(|state| {
             state.check_quota_change(&change)?;
-            let view = quota::quota_view(state, &tenant, change.meter());
+            let view = quota::quota_view(state, &tenant, change.dimension());
             Ok::<_, ApiError>((view, state.live_copy()))
         })?;
         let now_us = coordinator_driver::now_us().max(copy.time_us());
@@ -237,10 +237,14 @@ pub async fn set_quota(
             ..view
         }));
     }
-    app.propose(&identity, key.checked()?, Command::SetQuota(change.clone()))
-        .await?;
+    app.propose(
+        &identity,
+        key.validate()?,
+        Command::SetQuota(change.clone()),
+    )
+    .await?;
     Ok(Json(app.driver.read(|state| {
-        quota::quota_view(state, &tenant, change.meter())
+        quota::quota_view(state, &tenant, change.dimension())
     })))
 }
 
@@ -300,12 +304,12 @@ pub async fn set_pool(
         order: request
             .order
             .as_deref()
-            .map(quota::pool_order)
+            .map(quota::parse_pool_order)
             .transpose()?,
         age_bound_ms: request.age_bound_ms,
         must_exist: request.must_exist,
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     app.driver.read(|state| match state.pools().get(&pool) {
         Some(pool) => Ok(Json(pool_view(state, pool))),
         None => Err(coordinator_admission::runs::unknown_pool(pool.as_str(), state.pools()).into()),
@@ -335,13 +339,13 @@ pub async fn set_policy(
         return Err(ApiError::invalid("this request cannot change sign_on")
             .hint("use PUT /v1/policy/sso, or: platform sso set"));
     }
-    let policy_asked = app
+    let new_policy = app
         .driver
         .read(|state| Policy::from_wire(request, state.policy(), time_zone::look_up))?;
     let command = Command::SetPolicy(commands::SetPolicy {
-        policy: Box::new(policy_asked),
+        policy: Box::new(new_policy),
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     Ok(policy(State(app)).await)
 }
 
@@ -354,18 +358,19 @@ pub async fn test_policy(
     app.driver.read(|state| {
         let policy = Policy::from_wire(request.policy, state.policy(), time_zone::look_up)?;
         state.check_policy(&policy)?;
-        let (judged, refused) = state.rehearse(&policy, request.since_us, MOST_REHEARSED, |spec| {
-            Ok(check_loader(&spec.environment)?)
-        });
-        let refused = refused.into_iter().map(|one| RefusedUnderPolicy {
-            what: one.what,
+        let (checked, rejected) =
+            state.dry_run_policy(&policy, request.since_us, MAX_POLICY_TEST_RUNS, |spec| {
+                Ok(check_loader(&spec.environment)?)
+            });
+        let rejected = rejected.into_iter().map(|one| RefusedUnderPolicy {
+            what: one.subject,
             user: one.user.to_string(),
             tenant: one.tenant.to_string(),
-            message: one.refusal.message,
+            message: one.rejection.message,
         });
         Ok(Json(PolicyTested {
-            judged: judged as u64,
-            refused: refused.collect(),
+            judged: checked as u64,
+            refused: rejected.collect(),
         }))
     })
 }

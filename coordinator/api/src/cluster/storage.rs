@@ -1,6 +1,6 @@
 //! Stored data across the cluster: its health, the check before a coordinator is removed, and the parts of a backup.
 
-use crate::server::streaming::Octets;
+use crate::server::streaming::OctetStream;
 use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::body::Body;
@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 
 /// Requests to the other coordinators would only run into a timeout.
 fn reachable(status: &GroupStatus) -> BTreeSet<u64> {
-    let heard = status
+    let responding = status
         .members
         .iter()
-        .filter(|one| one.is_heard == Some(true));
-    heard.map(|one| one.id).collect()
+        .filter(|one| one.is_active == Some(true));
+    responding.map(|one| one.id).collect()
 }
 
 fn voters(status: &GroupStatus, members: &BTreeSet<u64>) -> Vec<u64> {
@@ -93,7 +93,7 @@ pub async fn check_removal(app: &App, status: &GroupStatus, id: u64) -> Result<(
     let mut remaining = voters(status, &members);
     remaining.retain(|voter| *voter != id);
     let wait = "wait until `platform cluster status` shows no under-replicated files";
-    let (cause, remedy) = match (survey.check_removal(id, &remaining), references) {
+    let (cause, hint) = match (survey.check_removal(id, &remaining), references) {
         (Err(RemovalRisk::LastCopy(files)), _) => (
             format!("has the last copy of {files} of the stored files"),
             format!("keep it running, and {wait}"),
@@ -120,14 +120,16 @@ pub async fn check_removal(app: &App, status: &GroupStatus, id: u64) -> Result<(
         format!("coordinator {id} {cause}"),
     )
     .hint(format!(
-        "{remedy}. To accept the loss: platform cluster remove {id} --force"
+        "{hint}. To accept the loss: platform cluster remove {id} --force"
     )))
 }
 
 /// GET /v1/cluster/database.
-pub async fn database(Call { app, identity }: Call) -> Result<Octets, ApiError> {
+pub async fn database(Call { app, identity }: Call) -> Result<OctetStream, ApiError> {
     identity.require(Role::PlatformAdmin)?;
-    Ok(Octets::new(Body::from_stream(app.tracking.dump().await?)))
+    Ok(OctetStream::new(Body::from_stream(
+        app.tracking.dump().await?,
+    )))
 }
 
 /// GET /v1/cluster/files.
@@ -153,6 +155,6 @@ pub async fn files(Call { app, identity }: Call) -> Result<Json<BackupContents>,
     }
     Ok(Json(BackupContents {
         files: survey.files().iter().map(|file| hex(file)).collect(),
-        partial_database: app.tracking.keeps_a_part() && members.len() > 1,
+        partial_database: app.tracking.is_partial() && members.len() > 1,
     }))
 }

@@ -4,7 +4,7 @@ use super::convert::{budget_from_http, budget_view};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::quotas::tenant_and_above;
+use coordinator_admission::quotas::tenant_and_ancestors;
 use coordinator_core::budgets::{BudgetAccount, BudgetScope};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State as Replicated;
@@ -19,8 +19,8 @@ fn may_see(state: &Replicated, identity: &Identity, account: &BudgetAccount) -> 
         BudgetScope::Tag { .. } => true,
         BudgetScope::Tenant(tenant) => {
             identity.may_see(tenant)
-                || tenant_and_above(state.tenants(), &identity.tenant)
-                    .any(|above| above.name == *tenant)
+                || tenant_and_ancestors(state.tenants(), &identity.tenant)
+                    .any(|ancestor| ancestor.name == *tenant)
         }
     }
 }
@@ -31,7 +31,7 @@ fn view(state: &Replicated, account: &BudgetAccount) -> BudgetView {
 }
 
 /// The budgets to which a run is charged, as far as the caller may see them.
-pub fn of_run(
+pub fn for_run(
     state: &Replicated,
     identity: &Identity,
     tenant: &TenantName,
@@ -82,20 +82,22 @@ pub async fn set(
     let budget = budget_from_http(&name, request)?;
     if dry_run {
         return app.driver.read(|state| {
-            let account = state.budget_to_be(&budget)?.told(state.time_us());
+            let account = state
+                .preview_budget(&budget)?
+                .with_thresholds_at(state.time_us());
             let now_us = coordinator_driver::now_us().max(state.time_us());
             Ok(Json(budget_view(
                 &account,
                 &state.policy().currency,
                 now_us,
-                &state.held_back_by(&account),
+                &state.runs_blocked_by(&account),
             )))
         });
     }
     let command = Command::SetBudget(commands::SetBudget {
         budget: Box::new(budget),
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     show(&app, &identity, &name)
 }
 
@@ -109,7 +111,7 @@ pub async fn remove(
     let removed = show(&app, &identity, &name)?;
     app.propose(
         &identity,
-        key.checked()?,
+        key.validate()?,
         Command::RemoveBudget(commands::RemoveBudget { name }),
     )
     .await?;

@@ -39,10 +39,10 @@ pub fn budget_view(
     account: &BudgetAccount,
     currency: &str,
     now_us: u64,
-    holds_back: &[RunId],
+    held_runs: &[RunId],
 ) -> BudgetView {
     let BudgetAccount { budget, meter, .. } = account;
-    let standing = meter.standing(budget, now_us);
+    let status = meter.forecast(budget, now_us);
     let (tenant, tag) = match &budget.scope {
         BudgetScope::Tenant(tenant) => (Some(tenant.to_string()), None),
         BudgetScope::Tag { key, value } => (
@@ -73,10 +73,10 @@ pub fn budget_view(
         state: state.to_owned(),
         period_start_us: meter.period_start_us,
         period_end_us: meter.period_end_us,
-        spent_micro: standing.spent_micro,
-        rate_micro_per_hour: standing.rate_micro_per_hour,
-        projected_micro: standing.projected_micro,
-        reached_us: standing.reached_us,
-        holds_back: holds_back.iter().map(ToString::to_string).collect(),
+        spent_micro: status.spent_micro,
+        rate_micro_per_hour: status.rate_micro_per_hour,
+        projected_micro: status.projected_micro,
+        reached_us: status.reached_us,
+        holds_back: held_runs.iter().map(ToString::to_string).collect(),
     }
 }

@@ -1,19 +1,20 @@
 //! The time zone, the history of prices, and a month's cost for finance: as a FOCUS file, and by cost centre.
 
-use super::report::{Unstored, whole_gpu_us};
-use crate::server::streaming::Octets;
+use super::report::{PendingLedgerRows, milli_to_gpu_us};
+use crate::server::streaming::OctetStream;
 use crate::server::{ApiError, App, Call, Identity};
 use axum::Json;
 use axum::extract::{Query, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_core::costs::ChargebackRules;
 use coordinator_core::state::State as Replicated;
 use coordinator_finance::{
-    CentreCost, Month, Served, Statement, discount_spans, focus_csv, focus_parquet, price_spans,
+    CentreCost, Month, ServingRuns, Statement, discount_spans, focus_csv, focus_parquet,
+    price_spans,
 };
 use coordinator_services::time_zone::look_up;
 use platform_proto::http::{
-    ChargebackReport, ChargebackRow, DiscountPeriod, FromBooks, PriceHistory, PricePeriod,
+    ChargebackReport, ChargebackRow, DiscountPeriod, PriceHistory, PricePeriod, ReportWithGaps,
     TimeZoneView, UtcOffset,
 };
 use platform_spec::{PEOPLE_LEVEL, parse_month};
@@ -50,12 +51,12 @@ pub async fn time_zone(
 pub async fn prices(State(app): State<App>) -> Result<Json<PriceHistory>, ApiError> {
     let (lists, scheduled) = app.driver.read(|state| {
         let lists = state.finance_history().prices.clone();
-        is_recorded(state).map(|()| (lists, state.policy().scheduled_prices.clone()))
+        require_price_history(state).map(|()| (lists, state.policy().scheduled_prices.clone()))
     })?;
     let prices = price_spans(&lists, &scheduled)
         .into_iter()
         .map(|span| PricePeriod {
-            gpu_model: Some(span.of).filter(|model| !model.is_empty()),
+            gpu_model: Some(span.key).filter(|model| !model.is_empty()),
             price_micro: span.value.0,
             currency: span.value.1,
             from_us: span.from_us,
@@ -64,7 +65,7 @@ pub async fn prices(State(app): State<App>) -> Result<Json<PriceHistory>, ApiErr
     let discounts = discount_spans(&lists)
         .into_iter()
         .map(|span| DiscountPeriod {
-            runs_of: span.of,
+            runs_of: span.key,
             percent: span.value,
             from_us: span.from_us,
             until_us: span.until_us,
@@ -75,13 +76,13 @@ pub async fn prices(State(app): State<App>) -> Result<Json<PriceHistory>, ApiErr
     }))
 }
 
-fn is_recorded(state: &Replicated) -> Result<(), ApiError> {
+fn require_price_history(state: &Replicated) -> Result<(), ApiError> {
     if state.rules() >= PEOPLE_LEVEL {
         return Ok(());
     }
     let message = "prices and devices are recorded only when all coordinators have this release";
-    let refusal = Refusal::new(RefusalKind::Conflict, message);
-    Err(refusal
+    let rejection = Rejection::new(RejectionKind::Conflict, message);
+    Err(rejection
         .hint("see their versions with: platform cluster status")
         .into())
 }
@@ -104,7 +105,7 @@ pub struct ExportQuery {
 pub async fn export(
     Call { app, identity }: Call,
     Query(query): Query<ExportQuery>,
-) -> Result<Octets, ApiError> {
+) -> Result<OctetStream, ApiError> {
     let write = match query.format.as_deref() {
         None | Some("focus") => focus_csv,
         Some("focus-parquet") => focus_parquet,
@@ -113,23 +114,23 @@ pub async fn export(
             return Err(unknown.allowed("focus, focus-parquet"));
         }
     };
-    let statement = statement(&app, &identity, &query.month, query.current_rules).await?;
+    let statement = load_statement(&app, &identity, &query.month, query.current_rules).await?;
     // A file has no place for a warning.
-    let Json(books) = app.with_missing(statement.month.start_us, ()).await?;
-    if let Some(missing) = books
+    let Json(completeness) = app.with_gaps(statement.month.start_us, ()).await?;
+    if let Some(missing) = completeness
         .missing
         .filter(|_| query.allow_incomplete != Some(true))
     {
         let (records, month) = (missing.records, &query.month);
         let message =
             format!("the database lacks {records} records, so the cost of {month} may be too low");
-        let refusal = Refusal::new(RefusalKind::Conflict, message);
-        return Err(refusal
+        let rejection = Rejection::new(RejectionKind::Conflict, message);
+        return Err(rejection
             .hint("export what there is with: --allow-incomplete")
             .into());
     }
-    let file = computed(move || write(&statement)).await?;
-    Ok(Octets::new(
+    let file = run_blocking(move || write(&statement)).await?;
+    Ok(OctetStream::new(
         file.map_err(|error| ApiError::internal(error.to_string()))?,
     ))
 }
@@ -148,14 +149,14 @@ pub struct ChargebackQuery {
 pub async fn chargeback(
     Call { app, identity }: Call,
     Query(query): Query<ChargebackQuery>,
-) -> Result<Json<FromBooks<ChargebackReport>>, ApiError> {
-    let statement = statement(&app, &identity, &query.month, query.current_rules).await?;
-    let report = computed(move || report(&statement)).await?;
-    app.with_missing(report.since_us, report).await
+) -> Result<Json<ReportWithGaps<ChargebackReport>>, ApiError> {
+    let statement = load_statement(&app, &identity, &query.month, query.current_rules).await?;
+    let report = run_blocking(move || report(&statement)).await?;
+    app.with_gaps(report.since_us, report).await
 }
 
 /// A month of a large cluster takes too long for a thread that answers requests.
-async fn computed<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     let result = tokio::task::spawn_blocking(work).await;
@@ -163,7 +164,7 @@ async fn computed<T: Send + 'static>(
 }
 
 /// The month's ledger rows that the caller may see: the same as for GET /v1/cost.
-async fn statement(
+async fn load_statement(
     app: &App,
     identity: &Identity,
     month: &str,
@@ -173,9 +174,9 @@ async fn statement(
         ApiError::invalid(format!("{month:?} is not a month"))
             .allowed("year and month, as in 2026-11")
     })?;
-    let tenants = identity.reads();
+    let tenants = identity.visible_tenants();
     let (mut statement, unstored) = app.driver.read(|state| {
-        is_recorded(state)?;
+        require_price_history(state)?;
         let now_us = coordinator_driver::now_us().max(state.time_us());
         let policy = state.policy();
         let mut month = Month::new(&policy.time_zone, date, now_us, state.finance_history());
@@ -187,7 +188,7 @@ async fn statement(
         if current_rules == Some(true) {
             month.rules = ChargebackRules::of(&policy.finance, state.tenants());
         }
-        let served: Served = state
+        let served: ServingRuns = state
             .past_runs(month.start_us)
             .filter_map(|run| {
                 let version = run.spec.serving?.version;
@@ -195,7 +196,7 @@ async fn statement(
             })
             .collect();
         let statement = Statement::new(month, policy.currency.clone(), served, tenants.is_none());
-        Ok((statement, Unstored::of(state, now_us)))
+        Ok((statement, PendingLedgerRows::from_state(state, now_us)))
     })?;
     let window = (statement.month.start_us, statement.month.until_us);
     let add = &mut |row: &_| statement.add(row);
@@ -211,24 +212,31 @@ async fn statement(
 
 fn report(statement: &Statement) -> ChargebackReport {
     let chargeback = statement.chargeback();
-    let kept = CentreCost {
-        shared: chargeback.kept,
+    let unallocated = CentreCost {
+        shared: chargeback.unallocated,
         ..CentreCost::default()
     };
     let month = &statement.month;
     let centres = chargeback.centres.iter();
-    let all: Vec<CentreCost> = chargeback.centres.values().copied().chain([kept]).collect();
+    let all: Vec<CentreCost> = chargeback
+        .centres
+        .values()
+        .copied()
+        .chain([unallocated])
+        .collect();
     ChargebackReport {
         month: month.name.clone(),
         since_us: month.start_us,
         until_us: month.until_us,
         finished: month.until_us == month.end_us,
         currency: statement.currency.clone(),
-        shared_cost: statement.is_whole.then_some(month.rules.policy.shared_cost),
+        shared_cost: statement
+            .has_all_tenants
+            .then_some(month.rules.policy.shared_cost),
         rows: centres
             .map(|(name, cost)| row(name.as_deref(), &[*cost]))
             .collect(),
-        kept: row(None, &[kept]),
+        kept: row(None, &[unallocated]),
         total: row(None, &all),
     }
 }
@@ -241,7 +249,7 @@ fn row(cost_centre: Option<&str>, costs: &[CentreCost]) -> ChargebackRow {
     let platform_micro = sum(|cost| cost.shared.platform_micro);
     ChargebackRow {
         cost_centre: cost_centre.unwrap_or_default().to_owned(),
-        gpu_us: whole_gpu_us(costs.iter().map(|cost| cost.gpu_milli_us).sum()),
+        gpu_us: milli_to_gpu_us(costs.iter().map(|cost| cost.gpu_milli_us).sum()),
         discount_micro: sum(|cost| cost.discount_micro),
         usage_micro,
         idle_micro,

@@ -5,7 +5,7 @@ use axum::Json;
 use axum::extract::Query;
 use coordinator_core::state::State;
 use coordinator_tracking::{CostBy, CostTotal};
-use platform_proto::http::{CostRate, CostReport, CostRow, FromBooks, exact_amount};
+use platform_proto::http::{CostRate, CostReport, CostRow, ReportWithGaps, exact_amount};
 use platform_spec::{LedgerRow, OutboxBody, TenantName};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -47,7 +47,7 @@ pub(crate) async fn grouping(
 ) -> Result<CostBy, ApiError> {
     if matches!(by, "month" | "day") {
         let tag = CostBy::Tag(by.to_owned());
-        let (tagged, _) = held(app, tag.clone(), period, tenants).await?;
+        let (tagged, _) = load_costs(app, tag.clone(), period, tenants).await?;
         if tagged.rows().iter().any(|group| !group.key.is_empty()) {
             return Ok(tag);
         }
@@ -63,13 +63,13 @@ pub(crate) async fn grouping(
 pub async fn cost(
     Call { app, identity }: Call,
     Query(query): Query<CostQuery>,
-) -> Result<Json<FromBooks<CostReport>>, ApiError> {
+) -> Result<Json<ReportWithGaps<CostReport>>, ApiError> {
     let (since_us, until_us) = query.period(&app)?;
     let by = query.by.unwrap_or_else(|| "team".to_owned());
-    let tenants = identity.reads();
+    let tenants = identity.visible_tenants();
     let window = (since_us, until_us);
     let grouping = grouping(&app, &by, window, tenants.as_ref()).await?;
-    let (report, currency) = held(&app, grouping, window, tenants.as_ref()).await?;
+    let (report, currency) = load_costs(&app, grouping, window, tenants.as_ref()).await?;
     let report = CostReport {
         by: by.trim_start_matches("calendar:").to_owned(),
         since_us,
@@ -93,7 +93,7 @@ pub async fn cost(
         currency,
         simulated: report.simulated(),
     };
-    app.with_missing(since_us, report).await
+    app.with_gaps(since_us, report).await
 }
 
 /// Start and end of the period. Default: the last week.
@@ -108,29 +108,29 @@ pub(crate) fn window(since_us: Option<u64>, until_us: Option<u64>) -> Result<(u6
 }
 
 /// Costs of a period up to now, and the currency of the prices. Without `tenants`: of all tenants.
-pub(crate) async fn held(
+pub(crate) async fn load_costs(
     app: &App,
     by: CostBy,
     (since_us, until_us): (u64, u64),
     tenants: Option<&BTreeSet<TenantName>>,
 ) -> Result<(coordinator_tracking::CostReport, String), ApiError> {
-    let (unstored, currency) = read_state(app);
+    let (pending, currency) = read_state(app);
     let reading = app
         .tracking
-        .cost(by, since_us, until_us, unstored.through, tenants);
+        .cost(by, since_us, until_us, pending.through, tenants);
     let mut report = reading.await?;
-    for row in unstored.rows(report.through(), tenants) {
+    for row in pending.rows(report.through(), tenants) {
         report.add(row);
     }
     Ok((report, currency))
 }
 
 /// What a report needs from the replicated state: its rows and the currency.
-pub(crate) fn read_state(app: &App) -> (Unstored, String) {
+pub(crate) fn read_state(app: &App) -> (PendingLedgerRows, String) {
     let now_us = coordinator_driver::now_us();
     app.driver.read(|state| {
         (
-            Unstored::of(state, now_us.max(state.time_us())),
+            PendingLedgerRows::from_state(state, now_us.max(state.time_us())),
             state.policy().currency.clone(),
         )
     })
@@ -138,7 +138,7 @@ pub(crate) fn read_state(app: &App) -> (Unstored, String) {
 
 /// Ledger rows that the database may not have. Read them first, and the database only up to `through`: devices that are
 /// released in between then count once, as still in use.
-pub(crate) struct Unstored {
+pub(crate) struct PendingLedgerRows {
     /// The outbox's position.
     pub through: u64,
     /// Each with its place in the outbox.
@@ -146,8 +146,8 @@ pub(crate) struct Unstored {
     open: Vec<LedgerRow>,
 }
 
-impl Unstored {
-    pub fn of(state: &State, now_us: u64) -> Self {
+impl PendingLedgerRows {
+    pub fn from_state(state: &State, now_us: u64) -> Self {
         let unexported = state
             .outbox()
             .iter()
@@ -181,13 +181,13 @@ pub(crate) fn row(total: &CostTotal) -> CostRow {
     CostRow {
         key: total.key.clone(),
         runs: total.runs,
-        gpu_us: whole_gpu_us(total.gpu_milli_us),
+        gpu_us: milli_to_gpu_us(total.gpu_milli_us),
         cost_micro,
         cost: exact_amount(cost_micro),
     }
 }
 
 /// GPU-microseconds from thousandths of them.
-pub fn whole_gpu_us(gpu_milli_us: u128) -> u64 {
+pub fn milli_to_gpu_us(gpu_milli_us: u128) -> u64 {
     u64::try_from(gpu_milli_us / 1000).unwrap_or(u64::MAX)
 }

@@ -5,7 +5,7 @@ use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::extract::Query;
 use coordinator_tracking::{CostReport, CostTotal};
-use platform_proto::http::{FromBooks, GpuCost, WasteReport, WasteRow};
+use platform_proto::http::{GpuCost, ReportWithGaps, WasteReport, WasteRow};
 use platform_spec::{LedgerRow, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub async fn waste(
     Call { app, identity }: Call,
     Query(query): Query<CostQuery>,
-) -> Result<Json<FromBooks<WasteReport>>, ApiError> {
+) -> Result<Json<ReportWithGaps<WasteReport>>, ApiError> {
     let (since_us, until_us) = query.period(&app)?;
     let by = query.by.unwrap_or_else(|| "team".to_owned());
-    let tenants = identity.reads();
+    let tenants = identity.visible_tenants();
     let grouping = report::grouping(&app, &by, (since_us, until_us), tenants.as_ref()).await?;
-    let (unstored, currency) = report::read_state(&app);
+    let (pending, currency) = report::read_state(&app);
     let saved = checkpoint_times(&app, since_us, tenants.as_ref()).await?;
 
     let mut billed = CostReport::new(grouping, since_us, until_us);
@@ -43,12 +43,12 @@ pub async fn waste(
         .tracking
         .ledger(
             (since_us, until_us),
-            unstored.through,
+            pending.through,
             tenants.as_ref(),
             &mut add,
         )
         .await?;
-    unstored.rows(stored, tenants.as_ref()).for_each(add);
+    pending.rows(stored, tenants.as_ref()).for_each(add);
 
     let by_key = parts.each_ref().map(|part| {
         BTreeMap::from_iter(
@@ -57,7 +57,7 @@ pub async fn waste(
                 .map(|group| (group.key.clone(), amount(group))),
         )
     });
-    let of_group = |group: &CostTotal| {
+    let split_group = |group: &CostTotal| {
         split(
             group,
             by_key
@@ -71,10 +71,10 @@ pub async fn waste(
         until_us,
         currency,
         simulated: billed.simulated(),
-        rows: billed.rows().iter().map(of_group).collect(),
+        rows: billed.rows().iter().map(split_group).collect(),
         total: split(&billed.total(), parts.map(|part| amount(&part.total()))),
     };
-    app.with_missing(since_us, report).await
+    app.with_gaps(since_us, report).await
 }
 
 /// When interrupted attempts last saved. The replicated state knows neither a checkpoint that was saved during the stop, nor

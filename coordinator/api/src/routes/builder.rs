@@ -2,7 +2,7 @@
 
 use crate::server::App;
 use crate::server::boxed_handler::on;
-use crate::server::schema::{Described, Types};
+use crate::server::schema::{DescribeHandler, OperationSchemas};
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::MethodFilter;
@@ -62,7 +62,7 @@ impl Operation {
 }
 
 /// Adds what a handler takes and returns to the types of a document.
-pub type Describe = fn(&mut Types<'_>);
+pub type Describe = fn(&mut OperationSchemas<'_>);
 
 /// Operations and what serves them, without the layers that they have in common.
 #[derive(Default)]
@@ -76,7 +76,7 @@ impl Routes {
     /// Adds an operation. A GET answers HEAD, too.
     pub fn on<H, T, D>(mut self, method: MethodFilter, handler: H, operation: Operation) -> Self
     where
-        H: Handler<T, App> + Described<D>,
+        H: Handler<T, App> + DescribeHandler<D>,
     {
         let handler = on(method, handler);
         if let Some((_, path)) = operation.renamed() {

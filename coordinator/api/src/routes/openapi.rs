@@ -2,7 +2,7 @@
 //! these take and return, so that it cannot say anything else than they do.
 
 use super::builder::{Access, Describe, Operation};
-use crate::server::schema::Types;
+use crate::server::schema::OperationSchemas;
 use platform_proto::http::ErrorBody;
 use platform_spec::renamed_fields::RENAMED_FIELDS;
 use platform_spec::{Exception, Role};
@@ -34,9 +34,9 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
     });
     let mut schemas = settings.into_generator();
     let mut paths = json!({});
-    let mut subjects: Vec<Value> = Vec::new();
+    let mut tags: Vec<Value> = Vec::new();
     for (operation, describe) in operations {
-        let mut types = Types {
+        let mut types = OperationSchemas {
             schemas: &mut schemas,
             path: Vec::new(),
             parameters: Vec::new(),
@@ -44,12 +44,12 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
             responses: Map::new(),
         };
         describe(&mut types);
-        let subject = json!({"name": operation.subject});
-        if !subjects.contains(&subject) {
-            subjects.push(subject);
+        let tag = json!({"name": operation.subject});
+        if !tags.contains(&tag) {
+            tags.push(tag);
         }
         let method = operation.method.to_lowercase();
-        let mut released = described(&operation, types);
+        let mut released = operation_object(&operation, types);
         if let Some((id, path)) = operation.renamed() {
             paths[path][&method] = released.clone();
             paths[path][&method]["operationId"] = json!(id);
@@ -76,7 +76,7 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
     json!({
         "openapi": "3.1.0",
         "info": {"title": "Platform", "version": env!("CARGO_PKG_VERSION"), "description": ABOUT},
-        "tags": subjects,
+        "tags": tags,
         "paths": paths,
         "components": components,
     })
@@ -92,7 +92,7 @@ fn add_standard_names(schema: &mut Value) {
     }
 }
 
-fn described(operation: &Operation, types: Types<'_>) -> Value {
+fn operation_object(operation: &Operation, types: OperationSchemas<'_>) -> Value {
     let names = operation.path.split('/').filter_map(|part| {
         let name = part.strip_prefix('{')?;
         name.strip_suffix('}')
@@ -112,7 +112,7 @@ fn described(operation: &Operation, types: Types<'_>) -> Value {
     let mut responses = types.responses;
     let error = json!({"$ref": "#/components/responses/Error"});
     responses.insert("default".to_owned(), error);
-    let mut described = json!({
+    let mut object = json!({
         "operationId": operation.id,
         "tags": [operation.subject],
         "summary": summary,
@@ -122,13 +122,13 @@ fn described(operation: &Operation, types: Types<'_>) -> Value {
         "responses": responses,
     });
     if let Some(body) = types.body {
-        described["requestBody"] = json!({"required": true, "content": body});
+        object["requestBody"] = json!({"required": true, "content": body});
     }
-    described
+    object
 }
 
 /// The lowest role that may call an operation of users or gateways.
-fn role(access: Access) -> Option<Role> {
+fn min_role(access: Access) -> Option<Role> {
     match access {
         Access::Anyone(role) | Access::Tenant(role) => Some(role),
         Access::Owner | Access::OwnRun => Some(Role::Member),
@@ -139,7 +139,7 @@ fn role(access: Access) -> Option<Role> {
 }
 
 fn security(access: Access) -> Value {
-    match (access, role(access)) {
+    match (access, min_role(access)) {
         (_, Some(role)) => json!([{"token": [role.as_str()]}]),
         (Access::Certified, None) => json!([{"certificate": []}]),
         _ => json!([]),
@@ -178,7 +178,7 @@ fn join_lines(part: &mut Value) {
 
 /// What a parameter of a path means, and its values if there are only a few.
 fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
-    let meaning = match name {
+    let description = match name {
         "run" => "Id of the run, for example `run-17`.",
         "array" => "Id of the array, for example `array-17`.",
         "model" => "Name of the model.",
@@ -207,5 +207,5 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "sha256" => "SHA-256 of the content, in lower-case hexadecimal.",
         _ => "",
     };
-    (meaning, Vec::new())
+    (description, Vec::new())
 }

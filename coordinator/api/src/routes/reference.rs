@@ -39,9 +39,9 @@ pub fn reference() -> String {
         for (operation, _) in table::all().filter(|(one, _)| one.subject == subject) {
             let path = operation.renamed().map_or(operation.path, |(_, path)| path);
             let name = format!("{} {path}", operation.method);
-            let described = &document["paths"][operation.path][operation.method.to_lowercase()];
-            let body = content(&described["requestBody"]);
-            let response = content(&described["responses"]["200"]);
+            let object = &document["paths"][operation.path][operation.method.to_lowercase()];
+            let body = content(&object["requestBody"]);
+            let response = content(&object["responses"]["200"]);
             let access = access(operation.access);
             let mut lines = operation.text.iter().map(|line| line.trim());
             let summary = lines.next().unwrap_or_default();
@@ -50,8 +50,8 @@ pub fn reference() -> String {
                 page,
                 "| `{name}` | {text} | {access} | {body} | {response} |"
             );
-            add_parameters(&mut parameters, &name, described);
-            find_types(described, &mut used);
+            add_parameters(&mut parameters, &name, object);
+            find_types(object, &mut used);
         }
         page.push_str(&parameters);
         add_types(&mut page, schemas, used, &mut written);
@@ -75,7 +75,7 @@ fn add_parameters(page: &mut String, name: &str, operation: &Value) {
             page,
             text(&one["name"]),
             &one["schema"],
-            &(text(&one["description"]).to_owned() + &default(&one["schema"])),
+            &(text(&one["description"]).to_owned() + &format_default(&one["schema"])),
             one["required"] == true,
         );
     }
@@ -104,30 +104,30 @@ fn add_types(
         let fields = schema["properties"].as_object().into_iter().flatten();
         for (field, schema) in fields.filter(|(_, schema)| schema["deprecated"] != true) {
             let is_required = required.is_some_and(|names| names.iter().any(|name| name == field));
-            let mut meaning = text(&schema["description"]).to_owned();
+            let mut description = text(&schema["description"]).to_owned();
             if is_request {
-                meaning += &default(schema);
+                description += &format_default(schema);
             }
-            add_row(page, field, schema, &meaning, is_required);
+            add_row(page, field, schema, &description, is_required);
         }
         find_types(schema, &mut used);
     }
 }
 
-fn add_row(page: &mut String, name: &str, schema: &Value, meaning: &str, is_required: bool) {
-    let mut kind = kind(schema);
+fn add_row(page: &mut String, name: &str, schema: &Value, description: &str, is_required: bool) {
+    let mut kind = format_type(schema);
     if !is_required {
         kind.push_str(", optional");
     }
     let limits = match (&schema["minimum"], &schema["maximum"]) {
-        (least, Value::Number(most)) => format!(" From {least} to {most}."),
+        (min, Value::Number(max)) => format!(" From {min} to {max}."),
         _ => String::new(),
     };
-    let _ = writeln!(page, "| `{name}` | {kind} | {meaning}{limits} |");
+    let _ = writeln!(page, "| `{name}` | {kind} | {description}{limits} |");
 }
 
 /// What holds if a client leaves a field out.
-fn default(schema: &Value) -> String {
+fn format_default(schema: &Value) -> String {
     match &schema["default"] {
         Value::Number(number) => format!(" Default: {number}."),
         Value::String(text) => format!(" Default: `{text}`."),
@@ -162,21 +162,21 @@ fn content(part: &Value) -> String {
     media
         .next()
         .map_or_else(String::new, |(media, content)| match media.as_str() {
-            "application/json" => kind(&content["schema"]),
-            "application/x-ndjson" => format!("lines of {}", kind(&content["schema"])),
+            "application/json" => format_type(&content["schema"]),
+            "application/x-ndjson" => format!("lines of {}", format_type(&content["schema"])),
             "text/plain" => "text".to_owned(),
             _ => "bytes".to_owned(),
         })
 }
 
 /// The type of a value, in words.
-fn kind(schema: &Value) -> String {
+fn format_type(schema: &Value) -> String {
     if let Some(reference) = schema["$ref"].as_str() {
         return link(reference.rsplit('/').next().unwrap_or_default());
     }
-    if let Some(several) = schema["anyOf"].as_array() {
-        let kinds = several.iter().filter(|one| one["type"] != "null");
-        return kinds.map(kind).collect::<Vec<_>>().join(" or ");
+    if let Some(variants) = schema["anyOf"].as_array() {
+        let kinds = variants.iter().filter(|one| one["type"] != "null");
+        return kinds.map(format_type).collect::<Vec<_>>().join(" or ");
     }
     if let Some(values) = schema["enum"].as_array() {
         let values = values.iter().filter_map(Value::as_str);
@@ -190,9 +190,9 @@ fn kind(schema: &Value) -> String {
         kind => text(kind),
     };
     match name {
-        "array" => format!("list of {}", kind(&schema["items"])),
+        "array" => format!("list of {}", format_type(&schema["items"])),
         "object" if !schema["additionalProperties"].is_null() => {
-            format!("map to {}", kind(&schema["additionalProperties"]))
+            format!("map to {}", format_type(&schema["additionalProperties"]))
         }
         "" | "object" => "any JSON".to_owned(),
         other => other.to_owned(),

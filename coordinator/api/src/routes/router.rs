@@ -1,8 +1,10 @@
 //! Wraps each group of routes in its middleware and body limit.
 
-use super::table::{of_blobs, of_health, of_process, of_visits, with_certificate, with_token};
+use super::table::{
+    authenticated_routes, blob_routes, exec_routes, health_routes, local_routes, tokenless_routes,
+};
 use crate::cluster::agents;
-use crate::server::forwarding::{self, PassingOn};
+use crate::server::forwarding::{self, Forwarder};
 use crate::server::{ApiError, App, auth, body_timeout, console, error};
 use crate::support::friction;
 use axum::extract::DefaultBodyLimit;
@@ -11,14 +13,14 @@ use platform_proto::agent::agent_service_server::AgentServiceServer;
 use std::sync::Arc;
 
 /// Largest JSON body. A submit is at most a few hundred KiB, a journal call 4 MiB.
-const LARGEST_BODY_BYTES: usize = 8 * 1024 * 1024;
+const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 
 /// Largest message to an agent: everything that should run on a node full of runs, whose specs are up to
 /// 256 KiB each. Agents take as much.
-const LARGEST_SESSION_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
+const MAX_SESSION_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
 /// A certificate request with its join token.
-const LARGEST_CERTIFICATE_BYTES: usize = 64 * 1024;
+const MAX_CERTIFICATE_BYTES: usize = 64 * 1024;
 
 /// Routes of another API that shares this one's port and middleware.
 pub struct ExtraRoutes {
@@ -29,51 +31,54 @@ pub struct ExtraRoutes {
 }
 
 /// Every route. `passing_on` is absent on a standalone coordinator.
-pub fn router(app: App, passing_on: Option<PassingOn>, extra: ExtraRoutes) -> Router {
-    let authenticated = with_token()
+pub fn router(app: App, forwarder: Option<Forwarder>, extra: ExtraRoutes) -> Router {
+    let authenticated = authenticated_routes()
         .into_router()
         .merge(extra.authenticated)
-        .layer(DefaultBodyLimit::max(LARGEST_BODY_BYTES))
-        .merge(of_blobs().into_router())
-        .layer(middleware::from_fn(body_timeout::give_up))
-        .merge(of_visits().into_router())
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .merge(blob_routes().into_router())
+        .layer(middleware::from_fn(body_timeout::enforce))
+        .merge(exec_routes().into_router())
         .fallback(unknown_route)
-        .layer(middleware::map_response(error::in_one_shape))
+        .layer(middleware::map_response(error::normalize_rejection))
         .layer(middleware::from_fn_with_state(
             app.clone(),
-            friction::count_refusals,
+            friction::count_rejections,
         ))
         .layer(middleware::from_fn_with_state(
             app.clone(),
             auth::authenticate,
         ));
-    let own = of_process()
+    let local = local_routes()
         .into_router()
         .layer(middleware::from_fn_with_state(
             app.clone(),
             auth::authenticate,
         ))
         .with_state(app.clone());
-    let agents = AgentServiceServer::new(agents::Agents::new(app.clone()))
-        .max_decoding_message_size(LARGEST_BODY_BYTES)
-        .max_encoding_message_size(LARGEST_SESSION_MESSAGE_BYTES);
-    let certified = with_certificate()
+    let agents = AgentServiceServer::new(agents::AgentServer::new(app.clone()))
+        .max_decoding_message_size(MAX_BODY_BYTES)
+        .max_encoding_message_size(MAX_SESSION_MESSAGE_BYTES);
+    let tokenless = tokenless_routes()
         .into_router()
-        .layer(DefaultBodyLimit::max(LARGEST_CERTIFICATE_BYTES))
-        .layer(middleware::map_response(error::in_one_shape));
+        .layer(DefaultBodyLimit::max(MAX_CERTIFICATE_BYTES))
+        .layer(middleware::map_response(error::normalize_rejection));
     Router::new()
-        .merge(certified.with_state(app.clone()))
+        .merge(tokenless.with_state(app.clone()))
         .merge(authenticated.with_state(app.clone()))
         .route_service("/platform.agent.v1.AgentService/{*method}", agents)
         .layer(middleware::from_fn_with_state(
-            passing_on.map(Arc::new),
-            forwarding::to_the_leader,
+            forwarder.map(Arc::new),
+            forwarding::route_to_leader,
         ))
-        .merge(own)
-        .merge(of_health().into_router().with_state(app.clone()))
+        .merge(local)
+        .merge(health_routes().into_router().with_state(app.clone()))
         .merge(extra.public.with_state(app.clone()))
         .merge(console::router().with_state(app.clone()))
-        .layer(middleware::from_fn_with_state(app, auth::greet))
+        .layer(middleware::from_fn_with_state(
+            app,
+            auth::mark_authenticated,
+        ))
 }
 
 async fn unknown_route(request: axum::extract::Request) -> ApiError {

@@ -13,19 +13,19 @@ use crate::runs::{
     search, watch,
 };
 use crate::server::paths;
-use crate::server::schema::{Answer, Types};
+use crate::server::schema::{DescribeResponse, OperationSchemas};
 use crate::serving::{deployments, gateways};
 use crate::support::{adoption, adoption_report, buddies, calendar, friction, help, people};
 use crate::tracking::{blobs, handlers as tracking, visibility};
 use axum::http::header;
 use axum::response::IntoResponse;
-use platform_proto::http::SIGN_ON_CALLBACK;
+use platform_proto::http::SSO_CALLBACK_PATH;
 use platform_spec::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::json;
 use std::sync::LazyLock;
 
 /// Operations of users, with a bearer token.
-pub fn with_token() -> Routes {
+pub fn authenticated_routes() -> Routes {
     routes! {
         "Runs":
         /// List runs, newest first
@@ -156,7 +156,7 @@ pub fn with_token() -> Routes {
         list_approvals = GET "/v1/approvals", Anyone(Viewer) => deployments::approvals;
         /// Approve or deny a release
         /// The user who requested the release cannot approve it.
-        decide_approval = POST "/v1/approvals/{model}/{version}", Tenant(TenantAdmin) => deployments::consent;
+        decide_approval = POST "/v1/approvals/{model}/{version}", Tenant(TenantAdmin) => deployments::decide_approval;
 
         "Costs and use":
         /// Report costs
@@ -332,13 +332,13 @@ pub fn with_token() -> Routes {
         /// The command line sends them. While counting is off they are dropped.
         add_friction = POST "/v1/friction", Anyone(Viewer) => friction::add;
         /// Switch the counting of friction on or off
-        switch_friction = PUT "/v1/friction/counting", Anyone(PlatformAdmin) => friction::switch;
+        switch_friction = PUT "/v1/friction/counting", Anyone(PlatformAdmin) => friction::set_enabled;
 
         "Scheduler":
         /// List the newest decisions of the scheduler
         list_decisions = GET "/v1/decisions", Anyone(Viewer) => decisions::list;
         /// List the decisions about a run
-        list_decisions_of_run = GET "/v1/runs/{run}/decisions", Tenant(Viewer) => decisions::of_run;
+        list_decisions_of_run = GET "/v1/runs/{run}/decisions", Tenant(Viewer) => decisions::for_run;
         /// Make a decision again from the same state, to check it
         replay_decision = GET "/v1/decisions/{decision}/replay", Anyone(PlatformAdmin) => decisions::replay;
         /// List the runs of a period, for a simulation
@@ -383,7 +383,7 @@ pub fn with_token() -> Routes {
 }
 
 /// Blobs are streamed, with a limit of their own.
-pub fn of_blobs() -> Routes {
+pub fn blob_routes() -> Routes {
     routes! {
         "Files":
         /// Download a blob
@@ -397,17 +397,17 @@ pub fn of_blobs() -> Routes {
 }
 
 /// Visitors may be silent for hours.
-pub fn of_visits() -> Routes {
+pub fn exec_routes() -> Routes {
     routes! {
         "Runs":
         /// Execute a program in a live run, or reach one of its ports
         /// `platform exec` uses it. Request and response are streams of protocol buffers at the same time.
-        enter_run = POST "/v1/runs/{run}/enter", Owner => exec::enter;
+        enter_run = POST "/v1/runs/{run}/enter", Owner => exec::exec;
     }
 }
 
 /// Operations of this very process, whoever leads.
-pub fn of_process() -> Routes {
+pub fn local_routes() -> Routes {
     routes! {
         "Monitoring":
         /// Read the metrics of the coordinator, in the format of Prometheus
@@ -418,7 +418,7 @@ pub fn of_process() -> Routes {
 }
 
 /// Whether the process answers at all.
-pub fn of_health() -> Routes {
+pub fn health_routes() -> Routes {
     routes! {
         "Monitoring":
         /// Check that the coordinator answers
@@ -427,7 +427,7 @@ pub fn of_health() -> Routes {
 }
 
 /// Operations of coordinators and agents, by a certificate or a join token, and of newcomers, by an invitation.
-pub fn with_certificate() -> Routes {
+pub fn tokenless_routes() -> Routes {
     routes! {
         "Users and audit":
         /// Accept an invitation, and get an access token
@@ -441,9 +441,9 @@ pub fn with_certificate() -> Routes {
         /// Ask whether people can sign on through a provider
         show_sign_on = GET "/v1/sign-on", Open => logins::offer;
         /// Send a browser to the provider, to begin a session of the console
-        start_sign_on = GET logins::START, Open => logins::start;
+        start_sign_on = GET logins::START_PATH, Open => logins::start;
         /// Receive a browser that comes back from the provider
-        return_from_sign_on = GET SIGN_ON_CALLBACK, Open => logins::callback;
+        return_from_sign_on = GET SSO_CALLBACK_PATH, Open => logins::callback;
         /// Begin the login of a program, by a browser or a device code
         /// With `port`, the browser comes to `http://127.0.0.1:PORT/sign-on` when the person has logged in.
         begin_login = POST "/v1/sign-on/logins", Open => logins::begin;
@@ -465,25 +465,25 @@ pub fn with_certificate() -> Routes {
 /// Every operation, with what its handler takes and returns.
 pub fn all() -> impl Iterator<Item = (Operation, Describe)> {
     let groups = [
-        with_token(),
-        of_visits(),
-        of_blobs(),
-        of_process(),
-        of_health(),
-        with_certificate(),
+        authenticated_routes(),
+        exec_routes(),
+        blob_routes(),
+        local_routes(),
+        health_routes(),
+        tokenless_routes(),
     ];
     groups.into_iter().flat_map(|routes| routes.operations)
 }
 
 /// Answers with the description, as JSON.
-async fn show_document() -> Document {
-    Document
+async fn show_document() -> OpenApiDocument {
+    OpenApiDocument
 }
 
 /// The description as a response.
-struct Document;
+struct OpenApiDocument;
 
-impl IntoResponse for Document {
+impl IntoResponse for OpenApiDocument {
     fn into_response(self) -> axum::response::Response {
         static TEXT: LazyLock<String> = LazyLock::new(|| document(all()).to_string());
         let media = [(header::CONTENT_TYPE, "application/json")];
@@ -491,8 +491,8 @@ impl IntoResponse for Document {
     }
 }
 
-impl Answer for Document {
-    fn describe(types: &mut Types<'_>) {
+impl DescribeResponse for OpenApiDocument {
+    fn describe(types: &mut OperationSchemas<'_>) {
         let content = json!({"application/json": {"schema": {"type": "object"}}});
         types.respond("200", "An OpenAPI document.", content);
     }

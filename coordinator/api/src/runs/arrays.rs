@@ -2,12 +2,12 @@
 
 use super::convert::array;
 use crate::server::params::array_id;
-use crate::server::streaming::{JsonLines, Lines};
+use crate::server::streaming::{BodySender, JsonLines};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use crate::tracking::pending_uploads;
 use axum::Json;
 use axum::extract::Path;
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_core::arrays::Array;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State as Replicated;
@@ -16,13 +16,13 @@ use platform_spec::{ArrayId, Role};
 use std::time::Duration;
 
 /// Shortest time between two lines of a watch: thousands of elements may change within a second.
-const INTERVAL: Duration = Duration::from_millis(200);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 /// Lines waiting for a slow reader.
-const LINES_IN_FLIGHT: usize = 4;
+const MAX_BUFFERED_LINES: usize = 4;
 
 /// The array, if it exists and the caller may see it. The error for another tenant's array is the same as for one that
 /// does not exist.
-pub fn visible<'a>(
+pub fn visible_array<'a>(
     state: &'a Replicated,
     identity: &Identity,
     id: ArrayId,
@@ -32,7 +32,7 @@ pub fn visible<'a>(
         .get(&id)
         .filter(|array| identity.may_see(&array.tenant))
         .ok_or_else(|| {
-            Refusal::new(RefusalKind::NotFound, format!("{id} does not exist"))
+            Rejection::new(RejectionKind::NotFound, format!("{id} does not exist"))
                 .hint("see the arrays with: platform runs list")
                 .into()
         })
@@ -48,7 +48,7 @@ pub async fn show(
 
 fn view(app: &App, identity: &Identity, id: ArrayId) -> Result<ArrayView, ApiError> {
     app.driver.read(|state| {
-        let array = visible(state, identity, id)?;
+        let array = visible_array(state, identity, id)?;
         let now_us = coordinator_driver::now_us();
         Ok(array::array_view(state, identity, array, now_us))
     })
@@ -61,23 +61,24 @@ pub async fn watch(
 ) -> Result<JsonLines<ArrayView>, ApiError> {
     let id = array_id(&array)?;
     view(&app, &identity, id)?;
-    Ok(JsonLines::new(LINES_IN_FLIGHT, move |lines| async move {
-        follow(&app, &identity, id, &lines).await
-    }))
+    Ok(JsonLines::new(
+        MAX_BUFFERED_LINES,
+        move |lines| async move { follow(&app, &identity, id, &lines).await },
+    ))
 }
 
 async fn follow(
     app: &App,
     identity: &Identity,
     id: ArrayId,
-    lines: &Lines<ArrayView>,
+    lines: &BodySender<ArrayView>,
 ) -> Result<(), ApiError> {
     let mut applied = app.driver.watch();
     let mut last: Option<ArrayView> = None;
     loop {
         applied.borrow_and_update();
-        let mut line = view(app, identity, id)?;
-        let ended = line.ended_us.is_some();
+        let mut current = view(app, identity, id)?;
+        let ended = current.ended_us.is_some();
         if ended {
             let runs = |state: &Replicated| {
                 let array = state.arrays().get(&id).into_iter();
@@ -85,19 +86,19 @@ async fn follow(
                 runs.map(|run| run.id).collect()
             };
             tokio::select! {
-                sent = pending_uploads::all_sent(app, runs) => sent?,
+                sent = pending_uploads::wait_for_uploads(app, runs) => sent?,
                 () = lines.closed() => return Ok(()),
             }
-            line = view(app, identity, id)?;
+            current = view(app, identity, id)?;
         }
-        if ended || last.as_ref().is_none_or(|last| differs(last, &line)) {
-            if !lines.send_json(&line).await? || ended {
+        if ended || last.as_ref().is_none_or(|last| differs(last, &current)) {
+            if !lines.send_json(&current).await? || ended {
                 return Ok(());
             }
-            last = Some(line);
+            last = Some(current);
         }
         tokio::select! {
-            () = tokio::time::sleep(INTERVAL) => {}
+            () = tokio::time::sleep(MIN_UPDATE_INTERVAL) => {}
             () = lines.closed() => return Ok(()),
         }
         tokio::select! {
@@ -110,10 +111,10 @@ async fn follow(
 }
 
 /// Whether two views differ in more than the cost, which grows all the time.
-fn differs(last: &ArrayView, line: &ArrayView) -> bool {
-    (last.held, last.queued, last.alive) != (line.held, line.queued, line.alive)
+fn differs(last: &ArrayView, current: &ArrayView) -> bool {
+    (last.held, last.queued, last.alive) != (current.held, current.queued, current.alive)
         || (last.succeeded, last.failed, last.cancelled)
-            != (line.succeeded, line.failed, line.cancelled)
+            != (current.succeeded, current.failed, current.cancelled)
 }
 
 /// POST /v1/arrays/{array}/cancel.
@@ -126,14 +127,14 @@ pub async fn cancel(
     identity.require(Role::Member)?;
     let id = array_id(&array)?;
     app.driver.read(|state| {
-        let array = visible(state, &identity, id)?;
-        identity.require_own(state, &array.into())
+        let array = visible_array(state, &identity, id)?;
+        identity.require_owner(state, &array.into())
     })?;
     let command = Command::CancelArray(commands::CancelArray {
         array: id,
         reason: request.reason,
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     tracing::info!(array = %id, user = %identity.user, "cancelled");
     view(&app, &identity, id).map(Json)
 }

@@ -5,42 +5,42 @@ use crate::tracking::pending_uploads;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_proto::agent::GetRestorePlanResponse;
-use platform_spec::{Epoch, MemberKey, NodeName, TenantName};
+use platform_spec::{Epoch, NodeName, RankKey, TenantName};
 use tonic::Status;
 
 /// An attempt holds its GPUs while it waits, so an upload that never ends must not block it forever.
 const MAX_UPLOAD_WAIT_US: u64 = 3_600 * 1_000_000;
 
 /// A member's request for its checkpoint.
-pub struct Restore {
+pub struct RestoreRequest {
     /// The member's node.
     pub node: NodeName,
-    key: MemberKey,
+    key: RankKey,
     placed_us: u64,
     /// The run to resume from, or its name if it is not one of the tenant's.
     source: Result<Option<String>, String>,
     uploading_node: Option<NodeName>,
 }
 
-impl Restore {
+impl RestoreRequest {
     /// `None` if the epoch is stale.
-    pub fn of(app: &App, key: MemberKey, epoch: Epoch) -> Option<Self> {
+    pub fn new(app: &App, key: RankKey, epoch: Epoch) -> Option<Self> {
         app.driver.read(|state| {
             let run = state
                 .runs()
                 .get(&key.run)
                 .filter(|_| state.is_current(key, epoch))?;
             let attempt = run.last_attempt()?;
-            let named = run.spec.launch.resume_from.as_ref();
-            let source = named
-                .map(|name| source_of(state, name, &run.tenant).ok_or_else(|| name.clone()))
+            let resume_from = run.spec.launch.resume_from.as_ref();
+            let source = resume_from
+                .map(|name| find_source_run(state, name, &run.tenant).ok_or_else(|| name.clone()))
                 .transpose();
-            let mut savers = source.iter().flatten().copied().chain([run]);
+            let mut candidates = source.iter().flatten().copied().chain([run]);
             Some(Self {
                 node: attempt.members.get(key.member as usize)?.node.clone(),
                 key,
                 placed_us: attempt.placed_us,
-                uploading_node: savers.find_map(|run| uploading_node(app, state, run)),
+                uploading_node: candidates.find_map(|run| uploading_node(app, state, run)),
                 source: source.map(|run| run.map(|run| run.id.to_string())),
             })
         })
@@ -60,14 +60,14 @@ impl Restore {
         let skipped = self
             .uploading_node
             .map(|node| format!("{node} did not finish its upload within an hour"));
-        let MemberKey {
+        let RankKey {
             run,
             attempt,
-            member,
+            member: rank,
         } = self.key;
         let plan = app
             .tracking
-            .restore_plan(&run.to_string(), (attempt, member), source.clone(), skipped)
+            .restore_plan(&run.to_string(), (attempt, rank), source.clone(), skipped)
             .await;
         let plan = plan.map_err(unavailable)?;
         let plan =
@@ -75,7 +75,7 @@ impl Restore {
         let content = serde_json::to_vec(&plan).map(Into::into);
         let stored = app
             .blobs
-            .take(futures::stream::iter([content]), u64::MAX)
+            .put_unhashed(futures::stream::iter([content]), u64::MAX)
             .await;
         response.plan_sha256 = stored.map_err(unavailable)?.0;
         Ok(response)
@@ -90,7 +90,7 @@ fn no_checkpoint(run: &str) -> String {
     format!("{run} has no complete checkpoint to resume from")
 }
 
-fn source_of<'a>(state: &'a State, name: &str, tenant: &TenantName) -> Option<&'a Run> {
+fn find_source_run<'a>(state: &'a State, name: &str, tenant: &TenantName) -> Option<&'a Run> {
     state
         .runs()
         .get(&name.parse().ok()?)
@@ -99,25 +99,29 @@ fn source_of<'a>(state: &'a State, name: &str, tenant: &TenantName) -> Option<&'
 
 /// A node that may still upload something of an attempt that has ended. One that has not yet reported to this leader may.
 fn uploading_node(app: &App, state: &State, run: &Run) -> Option<NodeName> {
-    let mut ended = run.attempts.iter().filter(|attempt| attempt.is_over());
+    let mut ended = run.attempts.iter().filter(|attempt| attempt.is_ended());
     ended.find_map(|attempt| {
-        let (_, member) = (0..).zip(&attempt.members).find(|(member, at)| {
-            let key = MemberKey {
+        let (_, rank) = (0..).zip(&attempt.members).find(|(rank, at)| {
+            let key = RankKey {
                 run: run.id,
                 attempt: attempt.number,
-                member: *member,
+                member: *rank,
             };
             !pending_uploads::is_lost(state, &at.node)
-                && app.hub.has_unsent(key, &at.node) != Some(false)
+                && app.agent_sessions.has_unsent(key, &at.node) != Some(false)
         })?;
-        Some(member.node.clone())
+        Some(rank.node.clone())
     })
 }
 
 /// Rejects a run that would wait for GPUs only to find that there is nothing to resume from.
-pub async fn check_source(app: &App, name: &str, tenant: &TenantName) -> Result<(), ApiError> {
+pub async fn check_resume_source(
+    app: &App,
+    name: &str,
+    tenant: &TenantName,
+) -> Result<(), ApiError> {
     let may_save_more = app.driver.read(|state| {
-        let run = source_of(state, name, tenant)?;
+        let run = find_source_run(state, name, tenant)?;
         Some(!run.is_ended() || uploading_node(app, state, run).is_some())
     });
     let may_save_more = may_save_more.ok_or_else(|| {

@@ -1,123 +1,131 @@
 //! Connects a user to a live run, to execute a program there or to reach one of its ports. Request and response are
 //! streams of [`platform_proto::frames`] at the same time.
 
-use super::handlers::visible;
-use crate::server::auth::{TellsOfTokensEnd, until_token_ends};
+use super::handlers::visible_run;
+use crate::server::auth::{HandlesTokenExpiry, token_invalidated};
 use crate::server::params::run_id;
-use crate::server::streaming::{Lines, Octets};
+use crate::server::streaming::{BodySender, OctetStream};
 use crate::server::{ApiError, App, Call, Identity};
 use axum::Extension;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::Path;
 use axum::http::header;
 use coordinator_core::commands::{self, Command};
-use coordinator_services::agents::exec::Visit;
+use coordinator_services::agents::exec::ExecStreams;
 use coordinator_services::credentials::secrets;
 use futures::StreamExt;
 use platform_proto::agent::inward::Part;
 use platform_proto::agent::outward::Part as Answer;
 use platform_proto::agent::{Inward, Outward, VisitRequest};
-use platform_proto::frames::{Messages, encode};
-use platform_spec::{MemberKey, Role, RunId};
+use platform_proto::frames::{MessageReader, encode};
+use platform_spec::{RankKey, Role, RunId};
 use std::time::Duration;
 
-const IN_FLIGHT: usize = 16;
+const MAX_BUFFERED_FRAMES: usize = 16;
 /// Longest wait for the first message, which says what to do. Clients send it with the request's head.
-const ASKED_WITHIN: Duration = Duration::from_secs(10);
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// For clients that still send after the end, and read the rest slowly.
-const DRAINED_WITHIN: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest command in an audit entry.
-const LONGEST_PURPOSE: usize = 500;
+const MAX_PURPOSE_BYTES: usize = 500;
 
 /// POST /v1/runs/{run}/enter.
-pub async fn enter(
+pub async fn exec(
     Call { app, identity }: Call,
     Path(run): Path<String>,
     body: Body,
-) -> Result<Octets, ApiError> {
+) -> Result<OctetStream, ApiError> {
     identity.require(Role::Member)?;
     let id = run_id(&run)?;
     app.driver.read(|state| {
-        let run = visible(state, &identity, id)?;
-        identity.require_own(state, &run.into())
+        let run = visible_run(state, &identity, id)?;
+        identity.require_owner(state, &run.into())
     })?;
-    let mut sent = Messages::of(body.into_data_stream());
-    let asked = tokio::time::timeout(ASKED_WITHIN, sent.next::<VisitRequest>()).await;
-    let Ok(Ok(Some(mut request))) = asked else {
+    let mut incoming = MessageReader::new(body.into_data_stream());
+    let first_frame =
+        tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.next::<VisitRequest>()).await;
+    let Ok(Ok(Some(mut request))) = first_frame else {
         return Err(ApiError::invalid("the body does not say what is wanted")
             .allowed("a VisitRequest behind its length, as `platform exec` sends it"));
     };
-    let member = request.key.map_or(0, |key| key.member);
+    let rank = request.key.map_or(0, |key| key.member);
     let purpose = purpose(&request)?;
     if request.command.is_empty() {
-        tell(&app, &identity, id, member, purpose).await?;
+        audit_access_once(&app, &identity, id, rank, purpose).await?;
     } else {
-        write_down(&app, &identity, id, member, purpose).await?;
+        audit_access(&app, &identity, id, rank, purpose).await?;
     }
     let located = app.driver.read(|state| {
         let attempt = state.runs().get(&id)?.last_attempt()?;
-        let key = MemberKey {
+        let key = RankKey {
             run: id,
             attempt: attempt.number,
-            member,
+            member: rank,
         };
-        let node = attempt.members.get(member as usize)?.node.clone();
+        let node = attempt.members.get(rank as usize)?.node.clone();
         Some((key, node))
     });
     let (key, node) = located.ok_or_else(|| ApiError::not_found(format!("{id} is gone")))?;
-    request.request = secrets::number()?;
-    let led_in = app.visits.lead_in(&app.hub, &node, key, request).await;
-    let visit = led_in.ok_or_else(|| {
+    request.request = secrets::random_u64()?;
+    let opened = app
+        .exec_sessions
+        .open(&app.agent_sessions, &node, key, request)
+        .await;
+    let session = opened.ok_or_else(|| {
         ApiError::unavailable(format!("node {node} does not answer")).hint(format!(
             "see what is wrong with: platform nodes show {node}"
         ))
     })?;
-    let body = Lines::body(IN_FLIGHT, move |lines| async move {
-        let carried = tokio::select! {
-            carried = carry(&mut sent, visit, &lines) => carried,
-            () = until_token_ends(app, identity) => {
-                let refusal = Outward {
+    let body = BodySender::body(MAX_BUFFERED_FRAMES, move |lines| async move {
+        let result = tokio::select! {
+            result = relay(&mut incoming, session, &lines) => result,
+            () = token_invalidated(app, identity) => {
+                let rejection = Outward {
                     part: Some(Answer::Refusal("your token holds no more".to_owned())),
                     ..Outward::default()
                 };
-                lines.send(encode(&refusal)).await;
+                lines.send(encode(&rejection)).await;
                 Ok(())
             }
         };
-        tokio::spawn(drain(sent.into_body()));
-        carried
+        tokio::spawn(drain(incoming.into_body()));
+        result
     });
     let headers = [(header::CACHE_CONTROL, "no-store")];
-    Ok(Octets::new((Extension(TellsOfTokensEnd), headers, body)))
+    Ok(OctetStream::new((
+        Extension(HandlesTokenExpiry),
+        headers,
+        body,
+    )))
 }
 
 /// Records in the audit log that somebody reads the output or reaches a port. Repeated requests within a few minutes
 /// are recorded once.
-pub(crate) async fn tell(
+pub(crate) async fn audit_access_once(
     app: &App,
     identity: &Identity,
     run: RunId,
-    member: u32,
+    rank: u32,
     purpose: String,
 ) -> Result<(), ApiError> {
-    let what = format!("{} {run} {member} {purpose}", identity.actor());
-    if !app.visits.is_reached(&what) {
-        write_down(app, identity, run, member, purpose).await?;
-        app.visits.reached(what);
+    let dedup_key = format!("{} {run} {rank} {purpose}", identity.actor());
+    if !app.exec_sessions.was_recently_audited(&dedup_key) {
+        audit_access(app, identity, run, rank, purpose).await?;
+        app.exec_sessions.mark_audited(dedup_key);
     }
     Ok(())
 }
 
-async fn write_down(
+async fn audit_access(
     app: &App,
     identity: &Identity,
     run: RunId,
-    member: u32,
+    rank: u32,
     purpose: String,
 ) -> Result<(), ApiError> {
     let command = Command::Enter(commands::Enter {
         run,
-        member,
+        member: rank,
         purpose,
     });
     app.propose(identity, None, command).await.map(drop)
@@ -127,8 +135,8 @@ async fn write_down(
 fn purpose(request: &VisitRequest) -> Result<String, ApiError> {
     if !request.command.is_empty() {
         let mut command = request.command.join(" ");
-        if command.len() > LONGEST_PURPOSE {
-            command.truncate(command.floor_char_boundary(LONGEST_PURPOSE));
+        if command.len() > MAX_PURPOSE_BYTES {
+            command.truncate(command.floor_char_boundary(MAX_PURPOSE_BYTES));
             command.push('…');
         }
         return Ok(command);
@@ -143,18 +151,18 @@ fn purpose(request: &VisitRequest) -> Result<String, ApiError> {
 }
 
 /// Passes messages on until the program ends or the client disconnects.
-async fn carry(
-    sent: &mut Messages<BodyDataStream>,
-    visit: Visit,
-    lines: &Lines,
+async fn relay(
+    incoming: &mut MessageReader<BodyDataStream>,
+    session: ExecStreams,
+    lines: &BodySender,
 ) -> Result<(), ApiError> {
-    let Visit {
+    let ExecStreams {
         mut outward,
         inward,
-    } = visit;
+    } = session;
     let reading = async {
         loop {
-            let message = match sent.next::<Inward>().await {
+            let message = match incoming.next::<Inward>().await {
                 Ok(Some(message)) => message,
                 Ok(None) => break,
                 Err(_) => return,
@@ -194,7 +202,7 @@ async fn carry(
 /// has not read yet.
 async fn drain(mut rest: BodyDataStream) {
     let drained = async { while let Some(Ok(_)) = rest.next().await {} };
-    let _ = tokio::time::timeout(DRAINED_WITHIN, drained).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
 }
 
 #[cfg(test)]
@@ -202,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_audit_tells_the_command_or_the_port() {
+    fn audit_purpose_names_command_or_port() {
         let request = |command: &[&str], port| VisitRequest {
             command: command.iter().map(|&word| word.to_owned()).collect(),
             port,

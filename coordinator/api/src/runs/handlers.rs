@@ -3,16 +3,16 @@
 use super::convert::{array, run};
 use super::{arrays, checkpoints, start_estimates};
 use crate::costs::budgets;
-use crate::server::params::{self, DEFAULT_PAGE, LARGEST_PAGE, page_size, run_id};
+use crate::server::params::{self, DEFAULT_PAGE, MAX_PAGE_SIZE, page_size, run_id};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use crate::tracking::{pending_uploads, permissions};
 use axum::Json;
 use axum::extract::{Path, Query};
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::{Event, State as Replicated};
-use coordinator_scheduler::explain::{Tier, explain_spec, held, pool_with_room};
+use coordinator_scheduler::explain::{WaitKind, explain_spec, held, pool_with_room};
 use coordinator_scheduler::forecast::Start;
 use platform_proto::http::{
     CancelRequest, Explanation, JustifyRequest, RunList, RunSpec, RunView, SubmitRequest,
@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 
 /// The run, if it exists and the caller may see it. The error for another tenant's run is the same as for one that does
 /// not exist.
-pub fn visible<'a>(
+pub fn visible_run<'a>(
     state: &'a Replicated,
     identity: &Identity,
     id: RunId,
@@ -38,7 +38,7 @@ pub fn visible<'a>(
         .get(&id)
         .filter(|run| identity.may_see(&run.tenant))
         .ok_or_else(|| {
-            Refusal::new(RefusalKind::NotFound, format!("{id} does not exist"))
+            Rejection::new(RejectionKind::NotFound, format!("{id} does not exist"))
                 .hint("see the runs with: platform runs list")
                 .into()
         })
@@ -46,7 +46,7 @@ pub fn visible<'a>(
 
 impl App {
     /// Reads a specification, if the caller may submit it.
-    pub(crate) fn asked_spec(
+    pub(crate) fn authorize_spec(
         &self,
         identity: &Identity,
         spec: RunSpec,
@@ -99,13 +99,13 @@ pub async fn submit(
     key: IdempotencyKey,
     Json(request): Json<SubmitRequest>,
 ) -> Result<Json<SubmitResponse>, ApiError> {
-    let mut spec = app.asked_spec(&identity, request.spec)?;
+    let mut spec = app.authorize_spec(&identity, request.spec)?;
     spec.precedes_nodes =
         app.supports(FIRST_NODE_LEVEL) && app.driver.read(|state| state.nodes().is_empty());
     let array = array::array_request(request.array.as_deref(), request.sweep)?;
     if let Some(source) = &spec.launch.resume_from {
         let tenant = spec.tenant.as_ref().unwrap_or(&identity.tenant);
-        Box::pin(checkpoints::check_source(&app, source, tenant)).await?;
+        Box::pin(checkpoints::check_resume_source(&app, source, tenant)).await?;
     }
     if request.dry_run {
         let plan = plan(&app, &identity, spec, array.as_ref(), request.outlook);
@@ -129,7 +129,7 @@ pub async fn submit(
             role,
         }),
     };
-    let events = app.propose(&identity, key.checked()?, command).await?;
+    let events = app.propose(&identity, key.validate()?, command).await?;
     metrics::counter!("coordinator_submits_total").increment(1);
     let submitted = events.iter().find_map(|event| match event {
         Event::RunQueued { run, warnings, .. } | Event::RunHeld { run, warnings } => {
@@ -143,20 +143,23 @@ pub async fn submit(
     let (submitted, warnings) = submitted.ok_or_else(IdempotencyKey::reused)?;
     tracing::debug!(%submitted, user = %identity.user, "submitted");
     app.driver.read(|state| {
-        let (id, made) = match submitted {
+        let (id, created) = match submitted {
             Submission::Run(run) => (run, None),
-            Submission::Array(id) => (id.first_run(), Some(arrays::visible(state, &identity, id)?)),
+            Submission::Array(id) => (
+                id.first_run(),
+                Some(arrays::visible_array(state, &identity, id)?),
+            ),
         };
-        let run = visible(state, &identity, id)?;
+        let run = visible_run(state, &identity, id)?;
         let now_us = coordinator_driver::now_us();
-        let size = made.map(|made| made.size as usize);
-        let own = || run::run_view(state, &identity, run, now_us);
+        let size = created.map(|created| created.size as usize);
+        let run_view = || run::run_view(state, &identity, run, now_us);
         Ok(Json(SubmitResponse {
-            run: made.is_none().then(own),
-            array: made.map(|made| array::array_view(state, &identity, made, now_us)),
+            run: created.is_none().then(run_view),
+            array: created.map(|created| array::array_view(state, &identity, created, now_us)),
             elements: array::element_count(size, array.as_ref()),
             warnings,
-            ..described(state, &identity, &run.tenant, &run.spec)
+            ..base_response(state, &identity, &run.tenant, &run.spec)
         }))
     })
 }
@@ -167,7 +170,7 @@ async fn plan(
     identity: &Identity,
     spec: WorkloadSpec,
     array: Option<&ArrayRequest>,
-    wants_outlook: bool,
+    wants_estimate: bool,
 ) -> Result<SubmitResponse, ApiError> {
     let role = Some(identity.role);
     let tenant = spec.tenant.as_ref().unwrap_or(&identity.tenant).clone();
@@ -177,7 +180,7 @@ async fn plan(
         user: identity.user.clone(),
         role,
     };
-    let (mut plan, tier, others_wait) = app.driver.read(|state| {
+    let (mut plan, tier, has_queued_runs) = app.driver.read(|state| {
         let (admitted, size) = match array {
             None => (state.admit(&tenant, role, spec)?, None),
             Some(request) => {
@@ -188,10 +191,10 @@ async fn plan(
         let waiting = explain_spec(state, &admitted.spec, &tenant);
         // Count the queue of the pool in which it would start: runs ahead of it in other pools do not delay it.
         let pool = pool_with_room(state, &admitted.spec, &tenant);
-        let there = pool.map(|pool| admitted.spec.in_pool(pool));
-        let asked = there.as_ref().unwrap_or(&admitted.spec);
-        let ahead = state.would_wait_behind(asked, &tenant, &identity.user);
-        let starts_now = waiting.tier == Tier::NextPlan && ahead == 0;
+        let pool_spec = pool.map(|pool| admitted.spec.in_pool(pool));
+        let effective_spec = pool_spec.as_ref().unwrap_or(&admitted.spec);
+        let ahead = state.runs_ahead_if_submitted(effective_spec, &tenant, &identity.user);
+        let starts_now = waiting.tier == WaitKind::NextPlan && ahead == 0;
         let plan = SubmitResponse {
             elements: array::element_count(size, array),
             defaulted: admitted.defaulted,
@@ -201,16 +204,16 @@ async fn plan(
             waits_because: (!starts_now).then_some(waiting.summary),
             warnings: admitted.warnings,
             reasons: waiting.reasons,
-            ..described(state, identity, &tenant, &admitted.spec)
+            ..base_response(state, identity, &tenant, &admitted.spec)
         };
-        let others_wait = state.queues().pools().next().is_some();
-        Ok::<_, ApiError>((plan, waiting.tier, others_wait))
+        let has_queued_runs = state.queues().pools().next().is_some();
+        Ok::<_, ApiError>((plan, waiting.tier, has_queued_runs))
     })?;
     // Only the scheduler knows whether free devices go to this run or to others that wait.
     // The futures are on the heap, or that of every submit would be as large.
-    if tier == Tier::NextPlan
-        && others_wait
-        && let Some(start) = Box::pin(start_estimates::start_of(app, submit.clone())).await?
+    if tier == WaitKind::NextPlan
+        && has_queued_runs
+        && let Some(start) = Box::pin(start_estimates::predict_start(app, submit.clone())).await?
     {
         (plan.starts_in_pool, plan.waits_because) = match start {
             Start::Now(pool) => (Some(pool.to_string()), None),
@@ -221,14 +224,14 @@ async fn plan(
         };
         plan.starts_now = plan.starts_in_pool.is_some();
     }
-    if wants_outlook && !plan.starts_now && tier != Tier::Held {
-        plan.outlook = Box::pin(start_estimates::of_submit(app, submit)).await?;
+    if wants_estimate && !plan.starts_now && tier != WaitKind::Held {
+        plan.outlook = Box::pin(start_estimates::for_submission(app, submit)).await?;
     }
     Ok(plan)
 }
 
 /// What an answer says of an admitted specification, whether or not it was submitted.
-fn described(
+fn base_response(
     state: &Replicated,
     identity: &Identity,
     tenant: &TenantName,
@@ -238,9 +241,9 @@ fn described(
     SubmitResponse {
         spec: spec.into(),
         price_per_hour_micro: price.micro,
-        price_at_most: price.at_most,
+        price_at_most: price.is_upper_bound,
         currency: state.policy().currency.clone(),
-        budgets: budgets::of_run(state, identity, tenant, spec),
+        budgets: budgets::for_run(state, identity, tenant, spec),
         simulated: run::is_simulated(state, spec),
         ..SubmitResponse::default()
     }
@@ -264,22 +267,22 @@ pub struct ListQuery {
     #[serde(default)]
     collapse: bool,
     /// Most runs to return.
-    #[schemars(range(min = 1, max = LARGEST_PAGE), extend("default" = DEFAULT_PAGE))]
+    #[schemars(range(min = 1, max = MAX_PAGE_SIZE), extend("default" = DEFAULT_PAGE))]
     limit: Option<usize>,
     /// Only runs before this one: `next` of the page before.
     before: Option<String>,
 }
 
 /// Which runs a list is of.
-struct Filter<'a> {
+struct RunFilter<'a> {
     query: &'a ListQuery,
     tag: Option<(&'a str, &'a str)>,
     /// Runs whose scripts have set the tag.
     tagged_by_script: BTreeSet<RunId>,
 }
 
-impl Filter<'_> {
-    fn lets_through(&self, run: &Run) -> bool {
+impl RunFilter<'_> {
+    fn matches(&self, run: &Run) -> bool {
         let is =
             |wanted: &Option<String>, value: &str| wanted.as_ref().is_none_or(|it| it == value);
         is(&self.query.user, run.user.as_str())
@@ -311,7 +314,7 @@ pub async fn list(
     });
     let tag = tag.transpose()?;
     let tracked = match tag {
-        Some((key, value)) => app.tracking.tagged(key, value).await,
+        Some((key, value)) => app.tracking.runs_with_tag(key, value).await,
         None => Ok(Vec::new()),
     };
     // List the runs even if the tracking store is unavailable.
@@ -324,7 +327,7 @@ pub async fn list(
     let tracked = tracked
         .iter()
         .filter_map(|run| permissions::platform_run(run));
-    let filter = Filter {
+    let filter = RunFilter {
         query: &query,
         tag,
         tagged_by_script: tracked.collect(),
@@ -333,12 +336,12 @@ pub async fn list(
         let range = match array {
             None => RunId(0)..before,
             Some(id) => {
-                let runs = arrays::visible(state, &identity, id)?.runs();
+                let runs = arrays::visible_array(state, &identity, id)?.runs();
                 runs.start.min(before)..runs.end.min(before)
             }
         };
         let runs = state.runs().range(range).rev().map(|(_, run)| run);
-        let runs = runs.filter(|run| identity.may_see(&run.tenant) && filter.lets_through(run));
+        let runs = runs.filter(|run| identity.may_see(&run.tenant) && filter.matches(run));
         let page = page(state, &identity, runs, limit, query.collapse);
         Ok(Json(RunList { notice, ..page }))
     })
@@ -389,7 +392,7 @@ pub async fn show(
 ) -> Result<Json<RunView>, ApiError> {
     let id = run_id(&run)?;
     app.driver.read(|state| {
-        let run = visible(state, &identity, id)?;
+        let run = visible_run(state, &identity, id)?;
         Ok(Json(RunView {
             unsent: pending_uploads::view(&app, state, id),
             ..run::run_view(state, &identity, run, coordinator_driver::now_us())
@@ -403,26 +406,26 @@ pub async fn explain(
     Path(run): Path<String>,
 ) -> Result<Json<Explanation>, ApiError> {
     let id = run_id(&run)?;
-    let waits = app.driver.read(|state| {
-        visible(state, &identity, id)
+    let is_queued = app.driver.read(|state| {
+        visible_run(state, &identity, id)
             .map(|run| run.phase == RunPhase::Queued && !state.is_held(run))
     })?;
-    let outlook = if waits {
-        start_estimates::of_run(&app, id).await?
+    let estimate = if is_queued {
+        start_estimates::for_run(&app, id).await?
     } else {
         None
     };
     app.driver.read(|state| {
-        let run = visible(state, &identity, id)?;
+        let run = visible_run(state, &identity, id)?;
         let now_us = coordinator_driver::now_us();
         // Use the clock: the state's time stands still while nothing changes.
         let mut waiting = held(state, run, now_us)
             .unwrap_or_else(|| coordinator_scheduler::explain::explain(state, run));
-        if let Some(outlook) = &outlook {
-            waiting = waiting.beside(outlook);
+        if let Some(estimate) = &estimate {
+            waiting = waiting.with_estimate(estimate);
         }
         if run.phase == RunPhase::Queued {
-            waiting.reasons.extend(words(&run.spec));
+            waiting.reasons.extend(explain_priority(&run.spec));
         }
         let view = run::run_view(state, &identity, run, now_us);
         Ok(Json(Explanation {
@@ -430,12 +433,12 @@ pub async fn explain(
             state: view.state,
             tier: waiting.tier.as_str().to_owned(),
             summary: match (waiting.tier, view.detail) {
-                (Tier::NotWaiting, Some(detail)) => format!("{}: {detail}", waiting.summary),
+                (WaitKind::NotWaiting, Some(detail)) => format!("{}: {detail}", waiting.summary),
                 _ => waiting.summary,
             },
             reasons: waiting.reasons,
             queue_ahead: state.queues().ahead(run).unwrap_or(0),
-            outlook,
+            outlook: estimate,
             hint: waiting.hint,
         }))
     })
@@ -451,14 +454,14 @@ pub async fn cancel(
     identity.require(Role::Member)?;
     let id = run_id(&run)?;
     app.driver.read(|state| {
-        let run = visible(state, &identity, id)?;
-        identity.require_own(state, &run.into())
+        let run = visible_run(state, &identity, id)?;
+        identity.require_owner(state, &run.into())
     })?;
     let command = Command::Cancel(commands::Cancel {
         run: id,
         reason: request.reason,
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     tracing::info!(run = %id, user = %identity.user, "cancelled");
     show(Call { app, identity }, Path(run)).await
 }
@@ -473,13 +476,13 @@ pub async fn justify(
     identity.require(Role::Member)?;
     let id = run_id(&run)?;
     app.driver.read(|state| {
-        let run = visible(state, &identity, id)?;
-        identity.require_own(state, &run.into())
+        let run = visible_run(state, &identity, id)?;
+        identity.require_owner(state, &run.into())
     })?;
     if request.dry_run {
         return app.driver.read(|state| {
             let for_ms = state.check_justification(id, &request.reason, request.for_ms)?;
-            let run = visible(state, &identity, id)?;
+            let run = visible_run(state, &identity, id)?;
             let now_us = coordinator_driver::now_us();
             let mut view = run::run_view(state, &identity, run, now_us);
             view.justification = Some(platform_proto::http::Justification {
@@ -496,22 +499,22 @@ pub async fn justify(
         reason: request.reason,
         for_ms: request.for_ms,
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     show(Call { app, identity }, Path(run)).await
 }
 
 /// What its priority does for a run that waits, in words; `None` where it has the usual one.
-pub fn words(spec: &WorkloadSpec) -> Option<String> {
+pub fn explain_priority(spec: &WorkloadSpec) -> Option<String> {
     let class = spec.priority_class.as_deref();
-    let named = match class {
+    let priority = match class {
         Some(class) => format!("its priority is {} ({class})", spec.priority),
         None => format!("its priority is {}", spec.priority),
     };
-    let right = if spec.never_preempts {
+    let effect = if spec.never_preempts {
         "it goes before lower ones of its tenant and stops none of them"
     } else {
         "it goes before lower ones of its tenant, and may stop them"
     };
     (spec.priority != 0 || class.is_some_and(|class| class != "normal"))
-        .then(|| format!("{named}: {right}"))
+        .then(|| format!("{priority}: {effect}"))
 }

@@ -3,7 +3,7 @@
 
 use super::convert::history;
 use crate::server::params::run_id;
-use crate::server::streaming::Octets;
+use crate::server::streaming::OctetStream;
 use crate::server::{ApiError, Call};
 use axum::Json;
 use axum::extract::Query;
@@ -85,13 +85,15 @@ pub struct FrameQuery {
 pub async fn frame(
     Call { app, identity }: Call,
     Query(query): Query<FrameQuery>,
-) -> Result<Octets, ApiError> {
+) -> Result<OctetStream, ApiError> {
     identity.require(Role::PlatformAdmin)?;
-    let frame = app.driver.read(|state| state.frame(query.since_us));
+    let frame = app
+        .driver
+        .read(|state| state.replay_baseline(query.since_us));
     let mut bytes = Vec::new();
     write_snapshot(&mut bytes, &SnapshotMetadata::default(), &frame)
         .map_err(|error| ApiError::internal(error.to_string()))?;
-    Ok(Octets::new(bytes))
+    Ok(OctetStream::new(bytes))
 }
 
 /// Reads the response of [`frame`].

@@ -2,19 +2,19 @@
 //! breaks off, the client asks again from its current offset.
 
 use super::exec;
-use super::handlers::visible;
+use super::handlers::visible_run;
 use crate::server::params::run_id;
-use crate::server::streaming::{Lines, Octets};
+use crate::server::streaming::{BodySender, OctetStream};
 use crate::server::{ApiError, App, Call, Identity};
 use axum::extract::{Path, Query};
 use axum::http::header;
 use axum::response::IntoResponse as _;
 use futures::TryStreamExt;
-use platform_spec::{MemberKey, MemberPhase, NodeName, RunId};
+use platform_spec::{NodeName, RankKey, RankPhase, RunId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-const CHUNKS_IN_FLIGHT: usize = 16;
+const MAX_BUFFERED_CHUNKS: usize = 16;
 
 /// Which log, and which part of it.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -38,10 +38,10 @@ pub async fn logs(
     Call { app, identity }: Call,
     Path(run): Path<String>,
     Query(query): Query<LogQuery>,
-) -> Result<Octets, ApiError> {
+) -> Result<OctetStream, ApiError> {
     let id = run_id(&run)?;
     let is_own = app.driver.read(|state| {
-        let run = visible(state, &identity, id)?;
+        let run = visible_run(state, &identity, id)?;
         match query.attempt {
             Some(number) if number == 0 || run.attempt(number).is_none() => {
                 Err(ApiError::not_found(format!("{id} has no attempt {number}"))
@@ -51,14 +51,14 @@ pub async fn logs(
                 ApiError::not_found(format!("{id} has no member {}", query.member.unwrap_or(0)))
                     .allowed(format!("0 to {}", run.spec.nodes - 1)),
             ),
-            _ => Ok(identity.owns(&run.user, run.users_tenant())),
+            _ => Ok(identity.owns(&run.user, run.submitter_tenant())),
         }
     })?;
     let follow = query.follow.unwrap_or(false);
-    let is_told = query.attach.unwrap_or(false) || !is_own;
-    let body = Lines::body(CHUNKS_IN_FLIGHT, move |chunks| async move {
+    let is_audited = query.attach.unwrap_or(false) || !is_own;
+    let body = BodySender::body(MAX_BUFFERED_CHUNKS, move |chunks| async move {
         let member = query.member.unwrap_or(0);
-        let reading = Reading {
+        let reading = LogStreamer {
             app: &app,
             id,
             member,
@@ -68,44 +68,47 @@ pub async fn logs(
             chunks: &chunks,
         };
         // Record the access before any output is sent, if there may be some.
-        let is_told = !is_told || tell_attached(&app, &identity, (id, member), false).await?;
+        let is_audited = !is_audited || audit_attach(&app, &identity, (id, member), false).await?;
         let mut reading = std::pin::pin!(reading.send_all());
-        if !is_told && follow {
+        if !is_audited && follow {
             tokio::select! {
                 biased;
-                told = tell_attached(&app, &identity, (id, member), true) => {
-                    told?;
+                audited = audit_attach(&app, &identity, (id, member), true) => {
+                    audited?;
                 }
                 read = &mut reading => return read,
             }
         }
         reading.await
     });
-    Ok(Octets::new(([(header::CACHE_CONTROL, "no-store")], body)))
+    Ok(OctetStream::new((
+        [(header::CACHE_CONTROL, "no-store")],
+        body,
+    )))
 }
 
 /// The last bytes of a run's log as it is now, read with the caller's rights.
-pub async fn end(call: Call, id: RunId, most_bytes: usize) -> Result<Vec<u8>, ApiError> {
+pub async fn tail(call: Call, id: RunId, max_bytes: usize) -> Result<Vec<u8>, ApiError> {
     let log = logs(call, Path(id.to_string()), Query(LogQuery::default())).await?;
-    let (mut chunks, mut end) = (
+    let (mut chunks, mut tail) = (
         log.into_response().into_body().into_data_stream(),
         Vec::new(),
     );
-    let broken = |error: axum::Error| ApiError::unavailable(error.to_string());
-    while let Some(chunk) = chunks.try_next().await.map_err(broken)? {
-        end.extend_from_slice(&chunk);
-        end.drain(..end.len().saturating_sub(most_bytes));
+    let unavailable = |error: axum::Error| ApiError::unavailable(error.to_string());
+    while let Some(chunk) = chunks.try_next().await.map_err(unavailable)? {
+        tail.extend_from_slice(&chunk);
+        tail.drain(..tail.len().saturating_sub(max_bytes));
     }
-    Ok(end)
+    Ok(tail)
 }
 
 /// Records in the audit log who reads the output of a live member. With `waits`, waits until it runs. Returns whether
 /// nothing is left to record.
-async fn tell_attached(
+async fn audit_attach(
     app: &App,
     identity: &Identity,
     (id, member): (RunId, u32),
-    waits: bool,
+    wait: bool,
 ) -> Result<bool, ApiError> {
     let mut applied = app.driver.watch();
     loop {
@@ -118,61 +121,63 @@ async fn tell_attached(
         });
         match phase {
             None => return Ok(true),
-            Some(Some(MemberPhase::Running)) => {
-                exec::tell(app, identity, id, member, "its output".to_owned()).await?;
+            Some(Some(RankPhase::Running)) => {
+                exec::audit_access_once(app, identity, id, member, "its output".to_owned()).await?;
                 return Ok(true);
             }
-            Some(_) if !waits || applied.changed().await.is_err() => return Ok(false),
+            Some(_) if !wait || applied.changed().await.is_err() => return Ok(false),
             Some(_) => {}
         }
     }
 }
 
-struct Reading<'a> {
+struct LogStreamer<'a> {
     app: &'a App,
     id: RunId,
     member: u32,
     attempt: Option<u32>,
     follow: bool,
     offset: u64,
-    chunks: &'a Lines,
+    chunks: &'a BodySender,
 }
 
 /// Result of reading from a node.
-enum FromNode {
+enum NodeReadOutcome {
     /// The whole log was sent.
     Complete,
     /// The reader has left.
-    Left,
+    ClientDisconnected,
     /// The node is not connected, has disconnected, or cannot read the log.
-    Gone(String),
+    Unavailable(String),
     /// The node has no log of that member.
-    Absent(String),
+    NotFound(String),
 }
 
-impl Reading<'_> {
+impl LogStreamer<'_> {
     async fn send_all(mut self) -> Result<(), ApiError> {
         let mut applied = self.app.driver.watch();
-        let mut sessions = self.app.hub.changes();
+        let mut sessions = self.app.agent_sessions.changes();
         loop {
             applied.borrow_and_update();
             sessions.borrow_and_update();
             let found = self.locate()?;
             let mut missing = "the run has not been placed yet".to_owned();
             if let Some((key, node, ended)) = found {
-                if ended && let Some(sha256) = self.stored(key).await? {
+                if ended && let Some(sha256) = self.stored_log_sha256(key).await? {
                     return self.send_stored(&sha256).await;
                 }
                 let before = self.offset;
                 let mut absent = false;
                 match self.send_from_node(key, &node).await {
                     // The client read too slowly, or the session has reconnected: continue from here.
-                    FromNode::Gone(_) if self.offset > before => continue,
-                    FromNode::Complete | FromNode::Left => return Ok(()),
-                    FromNode::Gone(reason) => missing = reason,
-                    FromNode::Absent(reason) => (absent, missing) = (true, reason),
+                    NodeReadOutcome::Unavailable(_) if self.offset > before => continue,
+                    NodeReadOutcome::Complete | NodeReadOutcome::ClientDisconnected => {
+                        return Ok(());
+                    }
+                    NodeReadOutcome::Unavailable(reason) => missing = reason,
+                    NodeReadOutcome::NotFound(reason) => (absent, missing) = (true, reason),
                 }
-                if let Some(sha256) = self.stored(key).await? {
+                if let Some(sha256) = self.stored_log_sha256(key).await? {
                     return self.send_stored(&sha256).await;
                 }
                 // A node forgets an ended member after its log is stored. An empty log is never stored, so all of it
@@ -183,7 +188,7 @@ impl Reading<'_> {
                 if ended && !self.follow {
                     return Err(ApiError::unavailable(missing));
                 }
-            } else if !self.follow || self.is_over() {
+            } else if !self.follow || self.has_run_ended() {
                 return Ok(());
             }
             tokio::select! {
@@ -194,7 +199,7 @@ impl Reading<'_> {
         }
     }
 
-    fn is_over(&self) -> bool {
+    fn has_run_ended(&self) -> bool {
         self.app.driver.read(|state| {
             state
                 .runs()
@@ -204,7 +209,7 @@ impl Reading<'_> {
     }
 
     /// The member, its node, and whether it has ended. The attempt stays the same once it is chosen.
-    fn locate(&mut self) -> Result<Option<(MemberKey, NodeName, bool)>, ApiError> {
+    fn locate(&mut self) -> Result<Option<(RankKey, NodeName, bool)>, ApiError> {
         let found = self.app.driver.read(|state| {
             let run = state.runs().get(&self.id)?;
             let attempt = match self.attempt {
@@ -212,12 +217,12 @@ impl Reading<'_> {
                 None => run.last_attempt()?,
             };
             let member = attempt.members.get(self.member as usize)?;
-            let key = MemberKey {
+            let key = RankKey {
                 run: self.id,
                 attempt: attempt.number,
                 member: self.member,
             };
-            Some((key, member.node.clone(), member.phase == MemberPhase::Ended))
+            Some((key, member.node.clone(), member.phase == RankPhase::Ended))
         });
         if let Some((key, ..)) = &found {
             self.attempt = Some(key.attempt);
@@ -225,7 +230,7 @@ impl Reading<'_> {
         Ok(found)
     }
 
-    async fn stored(&self, key: MemberKey) -> Result<Option<String>, ApiError> {
+    async fn stored_log_sha256(&self, key: RankKey) -> Result<Option<String>, ApiError> {
         let path = format!("logs/attempt-{}-member-{}.log", key.attempt, key.member);
         Ok(self
             .app
@@ -252,38 +257,42 @@ impl Reading<'_> {
         Ok(())
     }
 
-    async fn send_from_node(&mut self, key: MemberKey, node: &NodeName) -> FromNode {
-        let Some(mut reader) = self.app.hub.read_log(node, key, self.offset, self.follow) else {
-            return FromNode::Gone(format!("node {node} is not connected"));
+    async fn send_from_node(&mut self, key: RankKey, node: &NodeName) -> NodeReadOutcome {
+        let Some(mut reader) =
+            self.app
+                .agent_sessions
+                .read_log(node, key, self.offset, self.follow)
+        else {
+            return NodeReadOutcome::Unavailable(format!("node {node} is not connected"));
         };
         loop {
             let chunk = tokio::select! {
                 chunk = reader.next() => chunk,
-                () = self.chunks.closed() => return FromNode::Left,
+                () = self.chunks.closed() => return NodeReadOutcome::ClientDisconnected,
             };
             let Some(chunk) = chunk else {
-                return FromNode::Gone(format!("node {node} broke off"));
+                return NodeReadOutcome::Unavailable(format!("node {node} broke off"));
             };
             if !chunk.error.is_empty() {
                 return if chunk.absent {
-                    FromNode::Absent(chunk.error)
+                    NodeReadOutcome::NotFound(chunk.error)
                 } else {
-                    FromNode::Gone(chunk.error)
+                    NodeReadOutcome::Unavailable(chunk.error)
                 };
             }
             // An agent must answer from the requested offset: anything else would repeat or skip bytes.
             if !chunk.content.is_empty() && chunk.offset != self.offset {
-                return FromNode::Gone(format!(
+                return NodeReadOutcome::Unavailable(format!(
                     "node {node} answered from offset {}",
                     chunk.offset
                 ));
             }
             self.offset += chunk.content.len() as u64;
             if !chunk.content.is_empty() && !self.chunks.send(chunk.content.into()).await {
-                return FromNode::Left;
+                return NodeReadOutcome::ClientDisconnected;
             }
             if chunk.end {
-                return FromNode::Complete;
+                return NodeReadOutcome::Complete;
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Requests the outputs that a run left on its nodes because they exceeded the limit.
 
-use super::handlers::visible;
+use super::handlers::visible_run;
 use crate::server::params::run_id;
 use crate::server::{ApiError, Call};
 use axum::Json;
@@ -8,7 +8,7 @@ use axum::extract::Path;
 use coordinator_services::agents::convert::key_to_proto;
 use platform_proto::agent::{UploadOutputs, coordinator_message};
 use platform_proto::http::{HeldOutputs, OutputReport};
-use platform_spec::{MemberKey, Role, utc_text};
+use platform_spec::{RankKey, Role, utc_text};
 
 /// POST /v1/runs/{run}/outputs. Nothing is recorded: the client repeats the request until nothing is uploading.
 pub async fn upload(
@@ -18,13 +18,13 @@ pub async fn upload(
     identity.require(Role::Member)?;
     let id = run_id(&run)?;
     let run = app.driver.read(|state| {
-        let run = visible(state, &identity, id)?;
-        identity.require_own(state, &run.into())?;
+        let run = visible_run(state, &identity, id)?;
+        identity.require_owner(state, &run.into())?;
         Ok::<_, ApiError>(run.clone())
     })?;
     let request = |report: &OutputReport| {
         let attempt = run.attempt(report.attempt)?;
-        let key = MemberKey {
+        let key = RankKey {
             run: id,
             attempt: report.attempt,
             member: report.member,
@@ -34,7 +34,7 @@ pub async fn upload(
             epoch: attempt.epoch.0,
         };
         let node = &attempt.members.get(report.member as usize)?.node;
-        app.hub
+        app.agent_sessions
             .send(node, coordinator_message::Message::UploadOutputs(message))
             .then_some(())
     };

@@ -1,7 +1,7 @@
 //! Pipelines: the steps that their runs ask for, what people see of them, and the lineage of models.
 
 use super::convert::run;
-use super::handlers::visible;
+use super::handlers::visible_run;
 use crate::server::params::{page_size, run_id};
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use crate::serving::deployments;
@@ -23,12 +23,12 @@ use serde::Deserialize;
 use std::time::Duration;
 
 /// How long a request waits for the end of a step. The Python package waits 15 seconds for an answer.
-const WAIT_FOR_END: Duration = Duration::from_secs(10);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The client downloads and checks the dependencies of each cache candidate.
 const MAX_CANDIDATES: usize = 10;
 
 /// The run of a pipeline, if the caller is that very run.
-fn own_run(identity: &Identity, run: &str) -> Result<RunId, ApiError> {
+fn require_run_token(identity: &Identity, run: &str) -> Result<RunId, ApiError> {
     let id = run_id(run)?;
     if identity.run() == Some(id) {
         return Ok(id);
@@ -39,12 +39,12 @@ fn own_run(identity: &Identity, run: &str) -> Result<RunId, ApiError> {
     .hint("start a pipeline with: platform pipelines run FILE"))
 }
 
-fn pipeline<'a>(
+fn visible_pipeline<'a>(
     state: &'a State,
     identity: &Identity,
     id: RunId,
 ) -> Result<(&'a Run, &'a Pipeline), ApiError> {
-    let run = visible(state, identity, id)?;
+    let run = visible_run(state, identity, id)?;
     let pipeline = state.pipelines().runs.get(&id).ok_or_else(|| {
         ApiError::not_found(format!("{id} is not a pipeline"))
             .hint("see them with: platform pipelines list")
@@ -144,16 +144,16 @@ pub async fn list(
 ) -> Result<Json<PipelineList>, ApiError> {
     let limit = page_size(query.limit)?;
     Ok(Json(app.driver.read(|state| {
-        let named = |(_, one): &(&RunId, &Pipeline)| {
+        let matches_name = |(_, one): &(&RunId, &Pipeline)| {
             query.name.as_ref().is_none_or(|name| *name == one.name)
         };
-        let all = state.pipelines().runs.iter().rev().filter(named);
-        let seen = all.filter_map(|(id, one)| Some((state.runs().get(id)?, one)));
-        let seen = seen
+        let all = state.pipelines().runs.iter().rev().filter(matches_name);
+        let listed = all.filter_map(|(id, one)| Some((state.runs().get(id)?, one)));
+        let listed = listed
             .filter(|(run, _)| identity.may_see(&run.tenant))
             .take(limit);
         PipelineList {
-            pipelines: seen
+            pipelines: listed
                 .map(|(run, one)| summary(state, &identity, run, one))
                 .collect(),
         }
@@ -167,7 +167,7 @@ pub async fn show(
 ) -> Result<Json<PipelineView>, ApiError> {
     let id = run_id(&run)?;
     app.driver.read(|state| {
-        let (run, pipeline) = pipeline(state, &identity, id)?;
+        let (run, pipeline) = visible_pipeline(state, &identity, id)?;
         let mut steps: Vec<_> = pipeline.steps.iter().collect();
         steps.sort_unstable_by_key(|(_, used)| used.position);
         let steps = steps
@@ -198,7 +198,7 @@ pub async fn cache_candidates(
 ) -> Result<Json<CacheCandidates>, ApiError> {
     let id = run_id(&run)?;
     app.driver.read(|state| {
-        let run = visible(state, &identity, id)?;
+        let run = visible_run(state, &identity, id)?;
         if !state.cluster().supports(INTEGRITY_LEVEL) {
             // The same status as from a coordinator without this route.
             return Err(ApiError::not_found(
@@ -220,7 +220,7 @@ pub async fn submit_step(
     key: IdempotencyKey,
     Json(request): Json<StepRequest>,
 ) -> Result<Json<StepView>, ApiError> {
-    let pipeline = own_run(&identity, &run)?;
+    let pipeline = require_run_token(&identity, &run)?;
     if let Some(image) = &request.options.image {
         platform_spec::images::check_image(image)?;
     }
@@ -231,12 +231,12 @@ pub async fn submit_step(
         .iter()
         .try_for_each(|file| blobs::check_address(&file.sha256))?;
     // The node fetches whatever is listed, so the tenant has to have each file.
-    let named = request
+    let hashes = request
         .files
         .iter()
         .map(|file| file.sha256.clone())
         .collect();
-    if let Some(sha256) = app.foreign(&identity, named).await?.first() {
+    if let Some(sha256) = app.inaccessible_blobs(&identity, hashes).await?.first() {
         return Err(ApiError::not_found(format!(
             "tenant {} has no blob {sha256}",
             identity.tenant
@@ -244,7 +244,10 @@ pub async fn submit_step(
     }
     let files_sha256 = match request.files.is_empty() {
         true => None,
-        false => Some(app.store_small(&blobs::list_of(request.files)).await?),
+        false => Some(
+            app.store_small(&blobs::encode_file_list(request.files))
+                .await?,
+        ),
     };
     let command = Command::SubmitStep(SubmitStep {
         pipeline,
@@ -262,7 +265,7 @@ pub async fn submit_step(
         data: request.data,
         options: Box::new(request.options),
     });
-    let events = app.propose(&identity, key.checked()?, command).await?;
+    let events = app.propose(&identity, key.validate()?, command).await?;
     let step = events.iter().find_map(|event| match event {
         Event::StepTaken { run, .. } => app
             .driver
@@ -292,32 +295,32 @@ pub async fn ended(
         .split(',')
         .map(run_id)
         .collect::<Result<_, _>>()?;
-    let (mut applied, mut sessions) = (app.driver.watch(), app.hub.changes());
-    let mut patience = std::pin::pin!(tokio::time::sleep(WAIT_FOR_END));
+    let (mut applied, mut sessions) = (app.driver.watch(), app.agent_sessions.changes());
+    let mut timeout = std::pin::pin!(tokio::time::sleep(LONG_POLL_TIMEOUT));
     loop {
         applied.borrow_and_update();
         sessions.borrow_and_update();
-        let steps = ended_among(&app, &identity, id, &among)?;
+        let steps = finished_steps(&app, &identity, id, &among)?;
         if !steps.is_empty() {
             return Ok(Json(EndedSteps { steps }));
         }
         let changed = tokio::select! {
             changed = applied.changed() => changed,
             changed = sessions.changed() => changed,
-            () = &mut patience => return Ok(Json(EndedSteps { steps })),
+            () = &mut timeout => return Ok(Json(EndedSteps { steps })),
         };
         changed.map_err(|_| ApiError::unavailable("the coordinator is stopping"))?;
     }
 }
 
-fn ended_among(
+fn finished_steps(
     app: &App,
     identity: &Identity,
     id: RunId,
     among: &[RunId],
 ) -> Result<Vec<StepView>, ApiError> {
     app.driver.read(|state| {
-        let (_, pipeline) = pipeline(state, identity, id)?;
+        let (_, pipeline) = visible_pipeline(state, identity, id)?;
         let mut ended = Vec::new();
         for step in among {
             let used = pipeline.steps.get(step);
@@ -325,7 +328,7 @@ fn ended_among(
                 used.ok_or_else(|| ApiError::invalid(format!("{step} is no step of {id}")))?;
             let is_over = !state.live().contains(step);
             if is_over
-                && !pending_uploads::is_under_way(app, state, visible(state, identity, *step)?)
+                && !pending_uploads::is_uploading(app, state, visible_run(state, identity, *step)?)
             {
                 ended.extend(step_view(state, id, *step, &used.needs));
             }
@@ -340,7 +343,7 @@ pub async fn decide(
     Path(run): Path<String>,
     Json(request): Json<ModelDecisionRequest>,
 ) -> Result<Json<ModelDecisionView>, ApiError> {
-    let id = own_run(&identity, &run)?;
+    let id = require_run_token(&identity, &run)?;
     let (model, version) = (ModelName::new(&request.model)?, request.version);
     let command = Command::DecideModel(DecideModel {
         pipeline: id,
@@ -351,7 +354,7 @@ pub async fn decide(
     });
     app.propose(&identity, None, command).await?;
     app.driver.read(|state| {
-        let mut decisions = pipeline(state, &identity, id)?.1.decisions.iter();
+        let mut decisions = visible_pipeline(state, &identity, id)?.1.decisions.iter();
         let decision = decisions.find(|one| one.model == model && one.version == version);
         let decision = decision.ok_or_else(|| ApiError::internal("the decision was not kept"))?;
         Ok(Json(decision_view(decision)))
@@ -376,21 +379,21 @@ pub async fn lineage(
         .driver
         .read(|state| state.deployments().get(model.as_str())?.production);
     let (registered, version) =
-        deployments::find(&app, &model, query.version.or(production)).await?;
-    let trained = app.tracking.run(&version.run).await?;
-    deployments::owner(&app, &identity, &registered, trained.as_ref())?;
+        deployments::find_model_version(&app, &model, query.version.or(production)).await?;
+    let training_run = app.tracking.run(&version.run).await?;
+    deployments::owning_tenant(&app, &identity, &registered, training_run.as_ref())?;
     app.driver.read(|state| {
         let run = permissions::platform_run(&version.run)
-            .and_then(|id| visible(state, &identity, id).ok());
+            .and_then(|id| visible_run(state, &identity, id).ok());
         let pipelines = state.pipelines();
-        let of = run
+        let pipeline_id = run
             .and_then(|run| pipelines.steps.get(&run.id))
             .map(|step| step.pipeline);
         let steps = run.map(|run| pipelines.lineage(run.id)).unwrap_or_default();
         let steps = steps
             .into_iter()
-            .filter_map(|id| step_view(state, of?, id, pipelines.needs(id)));
-        let pipeline = of.and_then(|id| pipeline(state, &identity, id).ok());
+            .filter_map(|id| step_view(state, pipeline_id?, id, pipelines.needs(id)));
+        let pipeline = pipeline_id.and_then(|id| visible_pipeline(state, &identity, id).ok());
         Ok(Json(Lineage {
             model,
             version: version.version,

@@ -4,7 +4,7 @@ use super::convert::run;
 use crate::server::{ApiError, Call};
 use axum::Json;
 use coordinator_core::runs::RunPhase;
-use coordinator_scheduler::explain::{self, Tier};
+use coordinator_scheduler::explain::{self, WaitKind};
 use platform_proto::http::{QueueSummary, QueuedRun};
 use platform_spec::RunId;
 
@@ -28,9 +28,11 @@ pub async fn show(Call { app, identity }: Call) -> Result<Json<QueueSummary>, Ap
             let waiting = explain::held(state, run, now_us);
             let waiting = waiting.unwrap_or_else(|| explain::explain(state, run));
             let summary = match waiting.tier {
-                Tier::NotWaiting => return None,
+                WaitKind::NotWaiting => return None,
                 // Only a trial plan could promise the start, and that is too slow for a list.
-                Tier::NextPlan => "capacity is free, but runs ahead of it may take it".to_owned(),
+                WaitKind::NextPlan => {
+                    "capacity is free, but runs ahead of it may take it".to_owned()
+                }
                 _ => waiting.summary,
             };
             Some(QueuedRun {

@@ -1,13 +1,13 @@
 //! Schedules, and the alerts of schedules and models.
 
 use super::convert::run;
-use crate::server::{ApiError, Call, IdempotencyKey, Identity, Owned};
+use crate::server::{ApiError, Call, IdempotencyKey, Identity, Ownership};
 use axum::Json;
 use axum::extract::{Path, Query};
 use coordinator_core::commands::{ChangeSchedule, Command, ScheduleChange, SetSchedule};
 use coordinator_core::schedules::{Schedule, ScheduleEntry, ScheduleKey};
 use coordinator_core::state::State;
-use coordinator_services::cron::Calendar;
+use coordinator_services::cron::CronSchedule;
 use platform_proto::http::{
     AlertList, AlertView, ScheduleChangeRequest, ScheduleEntryView, ScheduleList, ScheduleRequest,
     ScheduleView,
@@ -30,7 +30,11 @@ pub struct TenantQuery {
 }
 
 /// The error for a schedule of another tenant is the same as for one that does not exist.
-fn key_of(identity: &Identity, name: &str, query: &TenantQuery) -> Result<ScheduleKey, ApiError> {
+fn schedule_key(
+    identity: &Identity,
+    name: &str,
+    query: &TenantQuery,
+) -> Result<ScheduleKey, ApiError> {
     let tenant = query.tenant.as_deref().map(TenantName::new).transpose()?;
     let key = ScheduleKey {
         tenant: tenant.unwrap_or_else(|| identity.tenant.clone()),
@@ -38,24 +42,24 @@ fn key_of(identity: &Identity, name: &str, query: &TenantQuery) -> Result<Schedu
     };
     match identity.may_see(&key.tenant) {
         true => Ok(key),
-        false => Err(key.unknown().into()),
+        false => Err(key.not_found().into()),
     }
 }
 
-fn require_own(
+fn require_owner(
     state: &State,
     identity: &Identity,
     key: &ScheduleKey,
     schedule: &Schedule,
 ) -> Result<(), ApiError> {
     identity.require(Role::Member)?;
-    let owned = Owned {
+    let owned = Ownership {
         name: format!("schedule {}", key.name),
         user: &schedule.owner,
         users_tenant: &schedule.owners_tenant,
         tenant: &key.tenant,
     };
-    identity.require_own(state, &owned)
+    identity.require_owner(state, &owned)
 }
 
 fn view(
@@ -64,7 +68,7 @@ fn view(
     key: &ScheduleKey,
     schedule: &Schedule,
 ) -> ScheduleView {
-    let calendar = Calendar::of(&schedule.triggers).ok();
+    let calendar = CronSchedule::parse(&schedule.triggers).ok();
     let local = |at_us: u64| {
         calendar
             .as_ref()
@@ -82,7 +86,7 @@ fn view(
         run: entry.run.as_ref().ok().map(ToString::to_string),
         outcome: match &entry.run {
             Ok(run) => state.runs().get(run).map_or("", run::run_state).to_owned(),
-            Err(why) => why.clone(),
+            Err(skip_reason) => skip_reason.clone(),
         },
     };
     let mut spec = RunSpec::from(&schedule.spec);
@@ -124,16 +128,17 @@ impl Call {
         &self,
         key: &ScheduleKey,
         change: ScheduleChange,
-        once: IdempotencyKey,
+        idempotency_key: IdempotencyKey,
     ) -> Result<(), ApiError> {
         let Self { app, identity } = self;
         app.driver
-            .read(|state| require_own(state, identity, key, state.schedule(key)?))?;
+            .read(|state| require_owner(state, identity, key, state.schedule(key)?))?;
         let command = Command::ChangeSchedule(ChangeSchedule {
             key: key.clone(),
             change,
         });
-        app.propose(identity, once.checked()?, command).await?;
+        app.propose(identity, idempotency_key.validate()?, command)
+            .await?;
         Ok(())
     }
 }
@@ -141,11 +146,11 @@ impl Call {
 /// GET /v1/schedules.
 pub async fn list(Call { app, identity }: Call) -> Json<ScheduleList> {
     Json(app.driver.read(|state| {
-        let seen = state
+        let visible = state
             .schedules()
             .filter(|(key, _)| identity.may_see(&key.tenant));
         ScheduleList {
-            schedules: seen
+            schedules: visible
                 .map(|(key, one)| view(state, &identity, &key, one))
                 .collect(),
         }
@@ -158,18 +163,18 @@ pub async fn show(
     Path(name): Path<String>,
     Query(query): Query<TenantQuery>,
 ) -> Result<Json<ScheduleView>, ApiError> {
-    call.schedule(&key_of(&call.identity, &name, &query)?)
+    call.schedule(&schedule_key(&call.identity, &name, &query)?)
 }
 
 /// PUT /v1/schedules/{schedule}.
 pub async fn set(
     call: Call,
     Path(name): Path<String>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     Json(request): Json<ScheduleRequest>,
 ) -> Result<Json<ScheduleView>, ApiError> {
     let Call { app, identity } = &call;
-    let spec = app.asked_spec(identity, request.spec)?;
+    let spec = app.authorize_spec(identity, request.spec)?;
     let key = ScheduleKey {
         tenant: spec
             .tenant
@@ -178,10 +183,10 @@ pub async fn set(
         name: ScheduleName::new(&name)?,
     };
     app.driver.read(|state| match state.schedule(&key) {
-        Ok(known) => require_own(state, identity, &key, known),
+        Ok(existing) => require_owner(state, identity, &key, existing),
         Err(_) => Ok(()),
     })?;
-    let calendar = Calendar::of(&request.triggers)?;
+    let calendar = CronSchedule::parse(&request.triggers)?;
     if let Some(cron) = &request.triggers.cron
         && calendar
             .after(coordinator_driver::now_us())
@@ -203,13 +208,17 @@ pub async fn set(
     };
     if request.dry_run {
         return app.driver.read(|state| {
-            let schedule = command.admitted(state, coordinator_driver::now_us())?;
+            let schedule = command.admit(state, coordinator_driver::now_us())?;
             Ok(Json(view(state, identity, &key, &schedule)))
         });
     }
     app.require_package(identity, &command.spec).await?;
-    app.propose(identity, once.checked()?, Command::SetSchedule(command))
-        .await?;
+    app.propose(
+        identity,
+        idempotency_key.validate()?,
+        Command::SetSchedule(command),
+    )
+    .await?;
     call.schedule(&key)
 }
 
@@ -218,11 +227,11 @@ pub async fn change(
     call: Call,
     Path((name, action)): Path<(String, String)>,
     Query(query): Query<TenantQuery>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     Json(request): Json<ScheduleChangeRequest>,
 ) -> Result<Json<ScheduleView>, ApiError> {
     let identity = &call.identity;
-    let key = key_of(identity, &name, &query)?;
+    let key = schedule_key(identity, &name, &query)?;
     let change = match action.as_str() {
         "pause" => ScheduleChange::Pause {
             reason: request.reason,
@@ -245,7 +254,7 @@ pub async fn change(
             );
         }
     };
-    call.change_schedule(&key, change, once).await?;
+    call.change_schedule(&key, change, idempotency_key).await?;
     call.schedule(&key)
 }
 
@@ -254,11 +263,11 @@ pub async fn remove(
     call: Call,
     Path(name): Path<String>,
     Query(query): Query<TenantQuery>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
 ) -> Result<Json<ScheduleView>, ApiError> {
-    let key = key_of(&call.identity, &name, &query)?;
+    let key = schedule_key(&call.identity, &name, &query)?;
     let removed = call.schedule(&key)?;
-    call.change_schedule(&key, ScheduleChange::Remove, once)
+    call.change_schedule(&key, ScheduleChange::Remove, idempotency_key)
         .await?;
     Ok(removed)
 }
@@ -282,7 +291,7 @@ pub async fn alerts(Call { app, identity }: Call) -> Json<AlertList> {
         tenant: alert.tenant.to_string(),
         subject: alert.subject,
         owner: alert.owner.to_string(),
-        message: alert.words,
+        message: alert.message,
     });
     Json(AlertList {
         alerts: alerts.collect(),

@@ -12,29 +12,30 @@ use coordinator_core::costs::run_ledger_rows;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
 use coordinator_tracking::search::{
-    Candidate, Cell, Entity, Field, Filter, Grammar, Kind, Order, RUNS, RunSearch, compare,
-    plain_param,
+    Candidate, Entity, Field, FieldType, FieldValue, Filter, Grammar, Order, RUN_GRAMMAR,
+    RunSearch, compare, format_param,
 };
-use platform_proto::http::{FromBooks, RunMatch, RunMatches, RunSearchRequest};
-use platform_spec::{Parameter, RunId};
+use platform_proto::http::{ReportWithGaps, RunMatch, RunMatches, RunSearchRequest};
+use platform_spec::{RunId, SweepParameter};
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::LazyLock;
 
 const MAX_IDS: usize = 1_000;
 
-static ATTRIBUTES: LazyLock<Vec<(&str, &str, Kind)>> = LazyLock::new(|| {
-    let numbers = ["created", "duration", "gpus", "cost"].map(|name| (name, name, Kind::Number));
-    let tracked = RUNS.attributes.iter().copied();
+static ATTRIBUTES: LazyLock<Vec<(&str, &str, FieldType)>> = LazyLock::new(|| {
+    let numbers =
+        ["created", "duration", "gpus", "cost"].map(|name| (name, name, FieldType::Number));
+    let tracked = RUN_GRAMMAR.attributes.iter().copied();
     let tracked = tracked.filter(|(name, ..)| *name != "created");
     tracked
-        .chain([("state", "state", Kind::Text)])
+        .chain([("state", "state", FieldType::Text)])
         .chain(numbers)
         .collect()
 });
 
 /// A run as both stores know it. At least one of them does.
-struct Joined<'a> {
+struct JoinedRun<'a> {
     id: &'a str,
     submitted: Option<&'a Run>,
     tracked: Option<&'a Candidate<'a>>,
@@ -45,11 +46,11 @@ struct Joined<'a> {
     now_us: u64,
 }
 
-impl<'a> Joined<'a> {
-    fn of_submitted(id: &'a str, run: &'a Run, now_us: u64) -> Self {
+impl<'a> JoinedRun<'a> {
+    fn from_submitted(id: &'a str, run: &'a Run, now_us: u64) -> Self {
         // The last start of a run that waits again says nothing about its duration.
-        let waits = matches!(run.phase, RunPhase::Queued | RunPhase::Held);
-        let attempt = run.last_attempt().filter(|_| !waits);
+        let is_waiting = matches!(run.phase, RunPhase::Queued | RunPhase::Held);
+        let attempt = run.last_attempt().filter(|_| !is_waiting);
         Self {
             id,
             submitted: Some(run),
@@ -65,19 +66,20 @@ impl<'a> Joined<'a> {
         }
     }
 
-    fn of_tracked(app: &App, state: &'a State, tracked: &'a Candidate<'a>, now_us: u64) -> Self {
+    fn from_tracked(app: &App, state: &'a State, tracked: &'a Candidate<'a>, now_us: u64) -> Self {
         let summary = &tracked.summary;
         if let Some(run) = submitted(state, &summary.run) {
             return Self {
                 tracked: Some(tracked),
-                ..Self::of_submitted(&summary.run, run, now_us)
+                ..Self::from_submitted(&summary.run, run, now_us)
             };
         }
-        let (status, ended_us) = match handlers::end_of(app, state, &summary.run, &summary.status) {
-            Some((at_us, end)) if end.kind.is_success() => ("finished", Some(at_us)),
-            Some((at_us, _)) => ("failed", Some(at_us)),
-            None => (summary.status.as_str(), summary.ended_us),
-        };
+        let (status, ended_us) =
+            match handlers::inferred_end(app, state, &summary.run, &summary.status) {
+                Some((at_us, end)) if end.kind.is_success() => ("finished", Some(at_us)),
+                Some((at_us, _)) => ("failed", Some(at_us)),
+                None => (summary.status.as_str(), summary.ended_us),
+            };
         Self {
             id: &summary.run,
             submitted: None,
@@ -112,43 +114,45 @@ impl<'a> Joined<'a> {
     }
 
     /// A field that the replicated state has.
-    fn submitted_cell(&self, field: &Field) -> Option<Cell<'_>> {
+    fn submitted_cell(&self, field: &Field) -> Option<FieldValue<'_>> {
         let run = self.submitted?;
         Some(match field {
-            Field::Attribute("user_id") => Cell::text(run.user.as_str()),
-            Field::Attribute("gpus") => Cell::Number(run.spec.gpu_milli() as f64 / 1e3),
+            Field::Attribute("user_id") => FieldValue::text(run.user.as_str()),
+            Field::Attribute("gpus") => FieldValue::Number(run.spec.gpu_milli() as f64 / 1e3),
             Field::Attribute("cost") => {
                 let rows = run_ledger_rows(run, self.now_us);
                 let micro: f64 = rows.iter().map(|row| row.cost_micro() as f64).sum();
-                Cell::Number(micro / 1e6)
+                FieldValue::Number(micro / 1e6)
             }
-            Field::Tag(key) => Cell::text(run.spec.tags.get(key)?),
+            Field::Tag(key) => FieldValue::text(run.spec.tags.get(key)?),
             Field::Param(key) => match run.element.as_ref()?.parameters.get(key)? {
-                Parameter::Flag(flag) => Cell::text(plain_param(&(*flag).into())),
-                other => Cell::text(other.as_str()),
+                SweepParameter::Flag(flag) => FieldValue::text(format_param(&(*flag).into())),
+                other => FieldValue::text(other.as_str()),
             },
             _ => return None,
         })
     }
 }
 
-impl Entity for Joined<'_> {
-    fn cell(&self, field: &Field) -> Option<Cell<'_>> {
-        let ms = |us: u64| Cell::Number((us / 1000) as f64);
-        let recorded = || self.tracked.and_then(|run| run.cell(field));
+impl Entity for JoinedRun<'_> {
+    fn field_value(&self, field: &Field) -> Option<FieldValue<'_>> {
+        let ms = |us: u64| FieldValue::Number((us / 1000) as f64);
+        let recorded = || self.tracked.and_then(|run| run.field_value(field));
         match field {
-            Field::Attribute("run_id") => Some(Cell::text(self.id)),
+            Field::Attribute("run_id") => Some(FieldValue::text(self.id)),
             Field::Attribute("run_name") => {
-                Some(Cell::AnyOf(self.names().map(Into::into).collect()))
+                Some(FieldValue::AnyOf(self.names().map(Into::into).collect()))
             }
-            Field::Attribute("state") => Some(Cell::text(self.state)),
-            Field::Attribute("status") => Some(Cell::text(self.status().to_ascii_uppercase())),
+            Field::Attribute("state") => Some(FieldValue::text(self.state)),
+            Field::Attribute("status") => {
+                Some(FieldValue::text(self.status().to_ascii_uppercase()))
+            }
             Field::Attribute("created") => Some(ms(self.created_us)),
             Field::Attribute("start_time") => self.started_us.map(ms),
             Field::Attribute("end_time") => self.ended_us.map(ms),
             Field::Attribute("duration") => {
                 let end_us = self.ended_us.unwrap_or(self.now_us);
-                Some(Cell::Number(
+                Some(FieldValue::Number(
                     end_us.saturating_sub(self.started_us?) as f64 / 1e6,
                 ))
             }
@@ -167,13 +171,13 @@ fn submitted<'a>(state: &'a State, id: &str) -> Option<&'a Run> {
 struct Hit {
     id: String,
     number: Option<RunId>,
-    key: Option<Cell<'static>>,
+    key: Option<FieldValue<'static>>,
 }
 
 impl Entity for Hit {
-    fn cell(&self, _: &Field) -> Option<Cell<'_>> {
+    fn field_value(&self, _: &Field) -> Option<FieldValue<'_>> {
         match self.key.as_ref()? {
-            Cell::Text(text) => Some(Cell::text(&**text)),
+            FieldValue::Text(text) => Some(FieldValue::text(&**text)),
             other => Some(other.clone()),
         }
     }
@@ -198,20 +202,20 @@ impl Search {
     ) -> Result<Self, ApiError> {
         let grammar = Grammar {
             attributes: ATTRIBUTES.as_slice(),
-            ..RUNS
+            ..RUN_GRAMMAR
         };
         if let Some(ids) = request.runs.as_ref().filter(|ids| ids.len() > MAX_IDS) {
             let error = ApiError::invalid(format!("{} run ids are too many", ids.len()));
             return Err(error.allowed(format!("at most {MAX_IDS}")));
         }
         let array = match &request.array {
-            Some(id) => Some(arrays::visible(state, identity, params::array_id(id)?)?.runs()),
+            Some(id) => Some(arrays::visible_array(state, identity, params::array_id(id)?)?.runs()),
             None => None,
         };
         let filter = Filter::parse(&request.filter.unwrap_or_default(), &grammar);
         let order = Order::parse(request.sort.as_deref().unwrap_or("created desc"), &grammar);
         Ok(Self {
-            scope: request.runs.map(Filter::of_runs).unwrap_or_default(),
+            scope: request.runs.map(Filter::from_run_ids).unwrap_or_default(),
             array,
             filter: filter.map_err(ApiError::invalid)?,
             text: request.text.unwrap_or_default().to_lowercase(),
@@ -219,7 +223,7 @@ impl Search {
         })
     }
 
-    fn hit(&self, run: &Joined<'_>) -> Option<Hit> {
+    fn hit(&self, run: &JoinedRun<'_>) -> Option<Hit> {
         let number = permissions::platform_run(run.id);
         let has_run = |array: &Range<RunId>| number.is_some_and(|id| array.contains(&id));
         let has_text = |name: &str| name.to_lowercase().contains(&self.text);
@@ -228,15 +232,19 @@ impl Search {
             && (run.id.starts_with(&self.text) || run.id.ends_with(&self.text));
         let matches = self.array.as_ref().is_none_or(has_run)
             && (self.text.is_empty() || is_id || run.names().any(has_text))
-            && self.filter.holds(run);
+            && self.filter.matches(run);
         matches.then(|| Hit {
             id: run.id.to_owned(),
             number,
-            key: run.cell(&self.order.field).and_then(|cell| match cell {
-                Cell::Number(number) => Some(Cell::Number(number)),
-                Cell::Text(text) => Some(Cell::text(text.into_owned())),
-                Cell::AnyOf(texts) => texts.first().map(|text| Cell::text(text.to_string())),
-            }),
+            key: run
+                .field_value(&self.order.field)
+                .and_then(|cell| match cell {
+                    FieldValue::Number(number) => Some(FieldValue::Number(number)),
+                    FieldValue::Text(text) => Some(FieldValue::text(text.into_owned())),
+                    FieldValue::AnyOf(texts) => {
+                        texts.first().map(|text| FieldValue::text(text.to_string()))
+                    }
+                }),
         })
     }
 
@@ -258,8 +266,8 @@ impl Search {
         let visit = |batch: &[Candidate<'_>]| {
             app.driver.read(|state| {
                 for tracked in batch {
-                    if permissions::sees(state, identity, &tracked.summary) {
-                        let mut run = Joined::of_tracked(app, state, tracked, now_us);
+                    if permissions::may_see_run(state, identity, &tracked.summary) {
+                        let mut run = JoinedRun::from_tracked(app, state, tracked, now_us);
                         run.submitted.take_if(|run| !identity.may_see(&run.tenant));
                         visited.extend(run.submitted.map(|run| run.id));
                         hits.extend(self.hit(&run));
@@ -274,8 +282,8 @@ impl Search {
             for run in state.runs().values().rev() {
                 if !visited.contains(&run.id) && identity.may_see(&run.tenant) {
                     let id = run.id.to_string();
-                    let run = Joined::of_submitted(&id, run, now_us);
-                    if self.scope.holds(&run) {
+                    let run = JoinedRun::from_submitted(&id, run, now_us);
+                    if self.scope.matches(&run) {
                         hits.extend(self.hit(&run));
                     }
                 }
@@ -294,7 +302,7 @@ impl Search {
 pub async fn find(
     Call { app, identity }: Call,
     Json(request): Json<RunSearchRequest>,
-) -> Result<Json<FromBooks<RunMatches>>, ApiError> {
+) -> Result<Json<ReportWithGaps<RunMatches>>, ApiError> {
     let limit = params::page_size(request.limit)?;
     let search = app
         .driver
@@ -306,7 +314,7 @@ pub async fn find(
     let mut recorded = HashMap::new();
     if !ids.is_empty() {
         let page = RunSearch {
-            filter: Filter::of_runs(ids.clone()),
+            filter: Filter::from_run_ids(ids.clone()),
             limit,
             with_details: true,
             ..RunSearch::default()
@@ -325,11 +333,11 @@ pub async fn find(
                 .map(|run| run::run_view(state, &identity, run, now_us)),
             tracked: recorded
                 .remove(id)
-                .map(|run| handlers::over_with_its_run(&app, state, run)),
+                .map(|run| handlers::with_inferred_end(&app, state, run)),
         });
         // A run may have been deleted since the scan.
         runs.filter(|one| one.run.is_some() || one.tracked.is_some())
             .collect()
     });
-    app.with_missing(0, RunMatches { runs, total }).await
+    app.with_gaps(0, RunMatches { runs, total }).await
 }

@@ -1,9 +1,9 @@
 //! Watching one run: a line whenever it or its metrics change, until it has ended.
 
 use super::convert::run;
-use super::handlers::visible;
+use super::handlers::visible_run;
 use crate::server::params::run_id;
-use crate::server::streaming::{JsonLines, Lines};
+use crate::server::streaming::{BodySender, JsonLines};
 use crate::server::{ApiError, App, Call, Identity};
 use crate::tracking::{handlers, pending_uploads};
 use axum::extract::{Path, Query};
@@ -18,13 +18,13 @@ use tokio::sync::broadcast;
 const METRICS_INTERVAL: Duration = Duration::from_millis(200);
 /// How often to look for metrics that another coordinator has stored in a shared database, because this one gets no
 /// notice.
-const UNTOLD_INTERVAL: Duration = Duration::from_secs(2);
+const METRICS_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to hold back the line of an ended run while its node still sends records. Clients that do not read
 /// `is_settling` take this line for the last, so it waits longer for them.
-const ONLY_LINE_WITHIN: Duration = Duration::from_secs(5);
-const SETTLING_AFTER: Duration = Duration::from_millis(300);
+const LEGACY_SETTLING_DELAY: Duration = Duration::from_secs(5);
+const SETTLING_DELAY: Duration = Duration::from_millis(300);
 /// Lines that wait for a slow reader. Beyond that the watch pauses, and continues with the newest state.
-const LINES_IN_FLIGHT: usize = 16;
+const MAX_BUFFERED_LINES: usize = 16;
 
 /// Features of the client.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -42,23 +42,24 @@ pub async fn watch(
     Query(query): Query<WatchQuery>,
 ) -> Result<JsonLines<WatchLine>, ApiError> {
     let id = run_id(&run)?;
-    let patience = match query.settling {
-        true => SETTLING_AFTER,
-        false => ONLY_LINE_WITHIN,
+    let timeout = match query.settling {
+        true => SETTLING_DELAY,
+        false => LEGACY_SETTLING_DELAY,
     };
     app.driver
-        .read(|state| visible(state, &identity, id).map(|_| ()))?;
-    Ok(JsonLines::new(LINES_IN_FLIGHT, move |lines| async move {
-        follow(&app, &identity, id, patience, &lines).await
-    }))
+        .read(|state| visible_run(state, &identity, id).map(|_| ()))?;
+    Ok(JsonLines::new(
+        MAX_BUFFERED_LINES,
+        move |lines| async move { follow(&app, &identity, id, timeout, &lines).await },
+    ))
 }
 
 async fn follow(
     app: &App,
     identity: &Identity,
     id: RunId,
-    patience: Duration,
-    lines: &Lines<WatchLine>,
+    timeout: Duration,
+    lines: &BodySender<WatchLine>,
 ) -> Result<(), ApiError> {
     let mut applied = app.driver.watch();
     let mut tracked = app.tracking.changed();
@@ -70,7 +71,7 @@ async fn follow(
         applied.borrow_and_update();
         let mut line = view(app, identity, id)?;
         if line.run.ended_us.is_some() {
-            return finish(app, identity, id, last.as_ref(), patience, lines).await;
+            return finish(app, identity, id, last.as_ref(), timeout, lines).await;
         }
         if let Some(last) = &last {
             line.metrics.clone_from(&last.metrics);
@@ -101,7 +102,7 @@ async fn follow(
                     Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => metrics_due = true,
                 },
                 () = tokio::time::sleep_until(last_metrics_at + METRICS_INTERVAL), if metrics_due => break,
-                () = tokio::time::sleep_until(last_metrics_at + UNTOLD_INTERVAL), if !metrics_due => metrics_due = true,
+                () = tokio::time::sleep_until(last_metrics_at + METRICS_POLL_INTERVAL), if !metrics_due => metrics_due = true,
                 () = lines.closed() => return Ok(()),
             }
         }
@@ -124,15 +125,15 @@ async fn finish(
     identity: &Identity,
     id: RunId,
     last: Option<&WatchLine>,
-    patience: Duration,
-    lines: &Lines<WatchLine>,
+    timeout: Duration,
+    lines: &BodySender<WatchLine>,
 ) -> Result<(), ApiError> {
-    let mut sent = std::pin::pin!(pending_uploads::all_sent(app, |_| vec![id]));
-    match tokio::time::timeout(patience, &mut sent).await {
+    let mut sent = std::pin::pin!(pending_uploads::wait_for_uploads(app, |_| vec![id]));
+    match tokio::time::timeout(timeout, &mut sent).await {
         Ok(sent) => sent?,
         Err(_) => {
             if !lines
-                .send_json(&end(app, identity, id, last, true).await?)
+                .send_json(&ended_line(app, identity, id, last, true).await?)
                 .await?
             {
                 return Ok(());
@@ -144,13 +145,13 @@ async fn finish(
         }
     }
     lines
-        .send_json(&end(app, identity, id, last, false).await?)
+        .send_json(&ended_line(app, identity, id, last, false).await?)
         .await?;
     Ok(())
 }
 
 /// A line of a run that has ended, with the newest metrics.
-async fn end(
+async fn ended_line(
     app: &App,
     identity: &Identity,
     id: RunId,
@@ -178,7 +179,7 @@ fn differs(last: &WatchLine, line: &WatchLine) -> bool {
 
 fn view(app: &App, identity: &Identity, id: RunId) -> Result<WatchLine, ApiError> {
     app.driver.read(|state| {
-        let run = visible(state, identity, id)?;
+        let run = visible_run(state, identity, id)?;
         Ok(WatchLine {
             index: state.index(),
             run: RunView {

@@ -2,23 +2,23 @@
 
 use super::error::ApiError;
 use super::identity::Identity;
-use super::login_tickets::Logins;
-use super::rejections::Refusals;
-use super::session_codes::Codes;
-use coordinator_admission::Refusal;
+use super::login_tickets::LoginLimiter;
+use super::rejections::RecentRejections;
+use super::session_codes::SessionCodes;
+use coordinator_admission::Rejection;
 use coordinator_core::commands::Command;
 use coordinator_core::state::Event;
 use coordinator_driver::DriverHandle;
-use coordinator_scheduler::decisions::of_refusal;
-use coordinator_services::agents::exec::Visits;
-use coordinator_services::agents::sessions::Hub;
+use coordinator_scheduler::decisions::from_rejection;
+use coordinator_services::agents::exec::ExecSessions;
+use coordinator_services::agents::sessions::AgentSessions;
 use coordinator_services::blobs::{Blobs, Replication};
-use coordinator_services::credentials::encryption::Seal;
+use coordinator_services::credentials::encryption::SecretCipher;
 use coordinator_services::credentials::member::Member;
 use coordinator_services::credentials::run_tokens::RunTokens;
-use coordinator_services::credentials::sso::SignOnClient;
+use coordinator_services::credentials::sso::SsoClient;
 use coordinator_services::credentials::token_uses::TokenUses;
-use coordinator_services::decisions::keep;
+use coordinator_services::decisions::record_decisions;
 use coordinator_services::traffic::Traffic;
 use coordinator_tracking::Tracking;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -27,10 +27,10 @@ use std::time::Duration;
 
 /// What every handler may use.
 #[derive(Clone)]
-pub struct App(Arc<Parts>);
+pub struct App(Arc<AppState>);
 
 /// The parts behind [`App`].
-pub struct Parts {
+pub struct AppState {
     /// Proposals and reads.
     pub driver: DriverHandle,
     /// Experiments, metrics, registry, ledger.
@@ -40,11 +40,11 @@ pub struct Parts {
     /// Where the copies of the blobs are.
     pub replication: Arc<Replication>,
     /// Agents' sessions.
-    pub hub: Hub,
+    pub agent_sessions: AgentSessions,
     /// Connections of users to live runs (`platform exec`).
-    pub visits: Visits,
+    pub exec_sessions: ExecSessions,
     /// Encrypts and decrypts tenants' secrets.
-    pub seal: Seal,
+    pub cipher: SecretCipher,
     /// Recognises the tokens that runs use.
     pub run_tokens: RunTokens,
     /// Identity of this coordinator in its cluster. Absent if it belongs to none.
@@ -52,13 +52,13 @@ pub struct Parts {
     /// Reports of gateways about served models.
     pub traffic: Traffic,
     /// Recently recorded refusals of submits.
-    pub refusals: Refusals,
+    pub recent_rejections: RecentRejections,
     /// Codes that begin sessions of the console.
-    pub codes: Codes,
+    pub session_codes: SessionCodes,
     /// The client of the sign-on provider.
-    pub sign_on: Arc<SignOnClient>,
+    pub sso: Arc<SsoClient>,
     /// Limits logins through the provider.
-    pub logins: Logins,
+    pub logins: LoginLimiter,
     /// When tokens were last used.
     pub token_uses: TokenUses,
     /// Lease granted to agents.
@@ -68,15 +68,15 @@ pub struct Parts {
 }
 
 impl std::ops::Deref for App {
-    type Target = Parts;
-    fn deref(&self) -> &Parts {
+    type Target = AppState;
+    fn deref(&self) -> &AppState {
         &self.0
     }
 }
 
 impl App {
     /// Wraps the parts.
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: AppState) -> Self {
         Self(Arc::new(parts))
     }
 
@@ -87,17 +87,17 @@ impl App {
         idempotency_key: Option<String>,
         command: Command,
     ) -> Result<Arc<Vec<Event>>, ApiError> {
-        let submits = matches!(command, Command::Submit(_) | Command::SubmitArray(_));
+        let is_submission = matches!(command, Command::Submit(_) | Command::SubmitArray(_));
         let applied = self
             .driver
             .propose(identity.actor(), idempotency_key, command)
             .await?;
         match applied.events.first() {
-            Some(Event::Rejected { refusal }) => {
-                if submits {
-                    self.keep_refusal(identity, applied.index, refusal);
+            Some(Event::Rejected { refusal: rejection }) => {
+                if is_submission {
+                    self.record_rejection(identity, applied.index, rejection);
                 }
-                Err(refusal.clone().into())
+                Err(rejection.clone().into())
             }
             _ => Ok(applied.events),
         }
@@ -109,20 +109,23 @@ impl App {
     }
 
     /// Keeps a submit's refusal, which the log entry at `index` met with. Nobody waits for it.
-    fn keep_refusal(&self, identity: &Identity, index: u64, refusal: &Refusal) {
+    fn record_rejection(&self, identity: &Identity, index: u64, rejection: &Rejection) {
         let (actor, now_us) = (identity.actor(), coordinator_driver::now_us());
-        if !self.refusals.is_news(&actor, &refusal.message, now_us) {
+        if !self
+            .recent_rejections
+            .should_record(&actor, &rejection.message, now_us)
+        {
             return;
         }
-        let decision = of_refusal(
+        let decision = from_rejection(
             index.saturating_sub(1),
             now_us,
             coordinator_services::decisions::VERSION,
             &identity.tenant,
             &actor,
-            &refusal.message,
+            &rejection.message,
         );
         let driver = self.driver.clone();
-        tokio::spawn(async move { keep(&driver, vec![decision]).await });
+        tokio::spawn(async move { record_decisions(&driver, vec![decision]).await });
     }
 }

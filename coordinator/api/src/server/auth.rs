@@ -2,7 +2,7 @@
 
 use super::app::App;
 use super::error::ApiError;
-use super::identity::{Identity, name_of, run_of};
+use super::identity::{Identity, parse_run_token_id, run_token_id};
 use super::paths::{ROUTES, TRAFFIC};
 use axum::Extension;
 use axum::body::{Body, HttpBody as _};
@@ -14,7 +14,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use coordinator_core::state::State as Replicated;
 use coordinator_driver::Caller;
-use coordinator_services::credentials::run_tokens::speaker;
+use coordinator_services::credentials::run_tokens::principal;
 use coordinator_services::credentials::secrets::hash_secret;
 use futures::{Stream, StreamExt as _};
 use platform_proto::http::{CONSOLE_HEADER, SESSION_COOKIE};
@@ -23,11 +23,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-const ENDED: &str = "the token is unknown, expired or revoked";
+const INVALID_TOKEN: &str = "the token is unknown, expired or revoked";
 /// Between two looks whether a token still holds: many changes may come at once.
-const PAUSE: Duration = Duration::from_secs(1);
+const MIN_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// One that expires changes nothing, and is asked about so often.
-const ASK_EVERY: Duration = Duration::from_secs(5);
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What nearly every route begins with: who calls, and what answers.
 #[derive(Clone)]
@@ -59,31 +59,31 @@ pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
             format!("user:{user}")
         }
     };
-    if let Some((run, epoch)) = app.run_tokens.read(secret) {
+    if let Some((run, epoch)) = app.run_tokens.verify(secret) {
         return app.driver.read(|state| {
-            let speaker = speaker(state, run, epoch, now_us)?;
+            let speaker = principal(state, run, epoch, now_us)?;
             Some(Identity {
                 actor: actor_of(state, &speaker.user, &speaker.tenant),
                 user: speaker.user,
                 tenant: speaker.tenant,
                 role: speaker.role,
-                token: name_of(run, epoch),
-                below: BTreeSet::new(),
+                token: run_token_id(run, epoch),
+                descendants: BTreeSet::new(),
             })
         });
     }
     app.driver.read(|state| {
         let token = state.tokens().get(&hash_secret(secret));
         let token = token.filter(|token| state.is_valid(token, now_us))?;
-        app.token_uses.note(&token.id, now_us);
+        app.token_uses.record(&token.id, now_us);
         Some(Identity {
             user: token.user.clone(),
             tenant: token.tenant.clone(),
             role: token.role,
             token: token.id.clone(),
             actor: actor_of(state, &token.user, &token.tenant),
-            below: match token.role {
-                Role::TenantAdmin => state.tenants().all_below(&token.tenant),
+            descendants: match token.role {
+                Role::TenantAdmin => state.tenants().descendants(&token.tenant),
                 _ => BTreeSet::new(),
             },
         })
@@ -91,16 +91,16 @@ pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
 }
 
 /// The role of the token with this id, while it holds.
-pub fn role_of(app: &App, token: &str) -> Option<Role> {
-    rights_of(app, token).map(|(_, role)| role)
+pub fn token_role(app: &App, token: &str) -> Option<Role> {
+    token_scope(app, token).map(|(_, role)| role)
 }
 
 /// Tenant and role of the token with this id, while it holds. Those of a sign-on change with its owner's groups.
-fn rights_of(app: &App, token: &str) -> Option<(TenantName, Role)> {
+fn token_scope(app: &App, token: &str) -> Option<(TenantName, Role)> {
     let now_us = coordinator_driver::now_us();
     app.driver.read(|state| {
-        if let Some((run, epoch)) = run_of(token) {
-            return speaker(state, run, epoch, now_us)
+        if let Some((run, epoch)) = parse_run_token_id(token) {
+            return principal(state, run, epoch, now_us)
                 .map(|speaker| (speaker.tenant, speaker.role));
         }
         let mut tokens = state.tokens().values();
@@ -118,12 +118,12 @@ pub fn bearer(header: Option<&str>) -> Option<&str> {
 }
 
 /// The secret of a request: in its header, or in the cookie of a console's session.
-pub fn secret_of<'a>(method: &Method, headers: &'a HeaderMap) -> Option<&'a str> {
+pub fn request_secret<'a>(method: &Method, headers: &'a HeaderMap) -> Option<&'a str> {
     if let Some(value) = headers.get(header::AUTHORIZATION) {
         return bearer(value.to_str().ok());
     }
-    let changes_nothing = matches!(*method, Method::GET | Method::HEAD);
-    if !changes_nothing && !headers.contains_key(CONSOLE_HEADER) {
+    let is_safe_method = matches!(*method, Method::GET | Method::HEAD);
+    if !is_safe_method && !headers.contains_key(CONSOLE_HEADER) {
         return None;
     }
     cookie_named(headers, SESSION_COOKIE)
@@ -144,19 +144,19 @@ pub fn cookie_named<'a>(headers: &'a HeaderMap, wanted: &str) -> Option<&'a str>
 
 /// Middleware of all routes: whoever shows a token that holds keeps their connection, also where another coordinator is to
 /// answer.
-pub async fn greet(
+pub async fn mark_authenticated(
     State(app): State<App>,
     caller: Option<Extension<ConnectInfo<Caller>>>,
     request: Request,
     next: Next,
 ) -> Response {
     if let Some(Extension(ConnectInfo(caller))) = caller
-        && !caller.standing.is_known()
+        && !caller.auth_state.is_authenticated()
     {
-        let token = secret_of(request.method(), request.headers());
+        let token = request_secret(request.method(), request.headers());
         if token.is_some_and(|token| identify(&app, token, coordinator_driver::now_us()).is_some())
         {
-            caller.standing.is_known_now();
+            caller.auth_state.mark_authenticated();
         }
     }
     next.run(request).await
@@ -170,20 +170,20 @@ fn unauthenticated(message: &str) -> ApiError {
 
 /// Returns once the caller's token holds no more: it was revoked, it has expired, its run has ended, or it has lost
 /// rights that it had.
-pub async fn until_token_ends(app: App, identity: Identity) {
+pub async fn token_invalidated(app: App, identity: Identity) {
     let mut applied = app.driver.watch();
-    let is_as_before = |(tenant, role): (TenantName, Role)| {
+    let retains_access = |(tenant, role): (TenantName, Role)| {
         role == Role::PlatformAdmin || tenant == identity.tenant && role.includes(identity.role)
     };
-    while rights_of(&app, &identity.token).is_some_and(is_as_before) {
-        tokio::time::sleep(PAUSE).await;
-        let _ = tokio::time::timeout(ASK_EVERY, applied.changed()).await;
+    while token_scope(&app, &identity.token).is_some_and(retains_access) {
+        tokio::time::sleep(MIN_RECHECK_INTERVAL).await;
+        let _ = tokio::time::timeout(EXPIRY_POLL_INTERVAL, applied.changed()).await;
     }
 }
 
 /// In an answer that says itself, in its own words, that the caller's token has ended.
 #[derive(Clone, Copy)]
-pub struct TellsOfTokensEnd;
+pub struct HandlesTokenExpiry;
 
 /// Middleware of every route but health. An answer that goes on ends with the token that asked for it.
 pub async fn authenticate(
@@ -191,13 +191,13 @@ pub async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let secret = secret_of(request.method(), request.headers());
+    let secret = request_secret(request.method(), request.headers());
     let Some(identity) =
         secret.and_then(|secret| identify(&app, secret, coordinator_driver::now_us()))
     else {
         metrics::counter!("coordinator_unauthenticated_total").increment(1);
         return Err(unauthenticated(if secret.is_some() {
-            ENDED
+            INVALID_TOKEN
         } else {
             "no token was given"
         }));
@@ -214,45 +214,48 @@ pub async fn authenticate(
         .hint("platform login LINK"));
     }
     let path = request.uri().path();
-    let is_gateways = path.starts_with(ROUTES) || path == TRAFFIC;
-    if identity.role == Role::Gateway && !is_gateways {
+    let is_gateway_path = path.starts_with(ROUTES) || path == TRAFFIC;
+    if identity.role == Role::Gateway && !is_gateway_path {
         return Err(ApiError::forbidden(
             "a gateway's token asks where requests go and tells of them, and nothing else",
         ));
     }
-    let mut ended = Box::pin(until_token_ends(app, identity.clone()));
+    let mut invalidated = Box::pin(token_invalidated(app, identity.clone()));
     request.extensions_mut().insert(identity);
     let response = if matches!(*request.method(), Method::GET | Method::HEAD) {
         tokio::select! {
             biased;
             response = next.run(request) => response,
             // It waited for news. A change is never left half-way.
-            () = &mut ended => return Err(unauthenticated(ENDED)),
+            () = &mut invalidated => return Err(unauthenticated(INVALID_TOKEN)),
         }
     } else {
         next.run(request).await
     };
-    let is_whole = response.body().size_hint().exact().is_some();
-    if is_whole || response.extensions().get::<TellsOfTokensEnd>().is_some() {
+    let is_buffered = response.body().size_hint().exact().is_some();
+    if is_buffered || response.extensions().get::<HandlesTokenExpiry>().is_some() {
         return Ok(response);
     }
-    Ok(response.map(|body| Body::from_stream(cut_off(body, ended))))
+    Ok(response.map(|body| Body::from_stream(abort_when(body, invalidated))))
 }
 
 /// A body that breaks off when its time is over: whoever reads it asks again, and is told why.
-fn cut_off(
+fn abort_when(
     body: Body,
-    over: impl Future<Output = ()> + Send + Unpin + 'static,
+    invalidated: impl Future<Output = ()> + Send + Unpin + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    let pieces = body.into_data_stream();
-    futures::stream::try_unfold((pieces, over), |(mut pieces, mut over)| async move {
-        tokio::select! {
-            biased;
-            () = &mut over => Err(io::Error::other(ENDED)),
-            piece = pieces.next() => match piece.transpose() {
-                Ok(piece) => Ok(piece.map(|piece| (piece, (pieces, over)))),
-                Err(error) => Err(io::Error::other(error)),
-            },
-        }
-    })
+    let chunks = body.into_data_stream();
+    futures::stream::try_unfold(
+        (chunks, invalidated),
+        |(mut chunks, mut invalidated)| async move {
+            tokio::select! {
+                biased;
+                () = &mut invalidated => Err(io::Error::other(INVALID_TOKEN)),
+                chunk = chunks.next() => match chunk.transpose() {
+                    Ok(chunk) => Ok(chunk.map(|chunk| (chunk, (chunks, invalidated)))),
+                    Err(error) => Err(io::Error::other(error)),
+                },
+            }
+        },
+    )
 }

@@ -8,22 +8,23 @@ use futures::StreamExt as _;
 use std::time::Duration;
 
 /// No more than this between two pieces of a body.
-const PAUSE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Middleware of all routes whose callers have nothing to wait for while they send.
-pub async fn give_up(request: Request, next: Next) -> Response {
+pub async fn enforce(request: Request, next: Next) -> Response {
     if request.body().is_end_stream() {
         return next.run(request).await;
     }
-    next.run(request.map(|body| moving(body, PAUSE))).await
+    next.run(request.map(|body| with_idle_timeout(body, IDLE_TIMEOUT)))
+        .await
 }
 
 /// The same body, which breaks off when nothing of it comes for so long.
-fn moving(body: Body, pause: Duration) -> Body {
-    let pieces = tokio_stream::StreamExt::timeout(body.into_data_stream(), pause);
-    Body::from_stream(pieces.map(|piece| match piece {
-        Ok(piece) => piece.map_err(axum::BoxError::from),
-        Err(late) => Err(axum::BoxError::from(late)),
+fn with_idle_timeout(body: Body, timeout: Duration) -> Body {
+    let chunks = tokio_stream::StreamExt::timeout(body.into_data_stream(), timeout);
+    Body::from_stream(chunks.map(|chunk| match chunk {
+        Ok(chunk) => chunk.map_err(axum::BoxError::from),
+        Err(elapsed) => Err(axum::BoxError::from(elapsed)),
     }))
 }
 
@@ -35,13 +36,13 @@ mod tests {
     use futures::stream;
 
     #[tokio::test]
-    async fn a_body_that_stands_still_breaks_off_and_one_that_moves_arrives_whole() {
-        let pieces =
-            || stream::iter(["a", "b"].map(|piece| Ok::<_, axum::Error>(Bytes::from(piece))));
-        let moves = moving(Body::from_stream(pieces()), PAUSE);
-        assert_eq!(to_bytes(moves, usize::MAX).await.unwrap(), "ab");
-        let stands_still = Body::from_stream(pieces().chain(stream::pending()));
-        let stands_still = moving(stands_still, Duration::from_millis(1));
-        assert!(to_bytes(stands_still, usize::MAX).await.is_err());
+    async fn times_out_only_stalled_bodies() {
+        let chunks =
+            || stream::iter(["a", "b"].map(|chunk| Ok::<_, axum::Error>(Bytes::from(chunk))));
+        let active = with_idle_timeout(Body::from_stream(chunks()), IDLE_TIMEOUT);
+        assert_eq!(to_bytes(active, usize::MAX).await.unwrap(), "ab");
+        let stalled = Body::from_stream(chunks().chain(stream::pending()));
+        let stalled = with_idle_timeout(stalled, Duration::from_millis(1));
+        assert!(to_bytes(stalled, usize::MAX).await.is_err());
     }
 }

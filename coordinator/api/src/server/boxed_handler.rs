@@ -11,7 +11,7 @@ use axum::routing::{MethodFilter, MethodRouter};
 use futures::future::BoxFuture;
 use std::sync::Arc;
 
-type Erased = Arc<dyn Fn(Request, App) -> BoxFuture<'static, Response> + Send + Sync>;
+type BoxedHandler = Arc<dyn Fn(Request, App) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Answers requests of this method. A GET answers HEAD, too.
 pub fn on<T>(method: MethodFilter, handler: impl Handler<T, App>) -> MethodRouter<App> {
@@ -21,7 +21,7 @@ pub fn on<T>(method: MethodFilter, handler: impl Handler<T, App>) -> MethodRoute
     on_erased(method, Arc::new(call))
 }
 
-fn on_erased(method: MethodFilter, call: Erased) -> MethodRouter<App> {
+fn on_erased(method: MethodFilter, call: BoxedHandler) -> MethodRouter<App> {
     axum::routing::on(method, move |State(app): State<App>, request: Request| {
         call(request, app)
     })

@@ -13,13 +13,13 @@ use std::sync::LazyLock;
 
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../console");
 /// By the path of each file, the hash of its content: browsers keep it until that changes.
-static TAGS: LazyLock<HashMap<String, HeaderValue>> = LazyLock::new(|| {
+static ETAGS: LazyLock<HashMap<String, HeaderValue>> = LazyLock::new(|| {
     let mut tags = HashMap::new();
-    note(&FILES, &mut tags);
+    collect_etags(&FILES, &mut tags);
     tags
 });
 
-fn note(folder: &Dir<'_>, tags: &mut HashMap<String, HeaderValue>) {
+fn collect_etags(folder: &Dir<'_>, tags: &mut HashMap<String, HeaderValue>) {
     for file in folder.files() {
         let tag = format!("\"{}\"", blake3::hash(file.contents()).to_hex());
         if let Ok(tag) = HeaderValue::from_str(&tag) {
@@ -27,14 +27,14 @@ fn note(folder: &Dir<'_>, tags: &mut HashMap<String, HeaderValue>) {
         }
     }
     for inner in folder.dirs() {
-        note(inner, tags);
+        collect_etags(inner, tags);
     }
 }
 
 /// Changes with any of the files. It is a part of the addresses that the first page names, so that browsers need not ask whether
 /// what they have is still good.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
-    let mut tags: Vec<_> = TAGS.iter().collect();
+    let mut tags: Vec<_> = ETAGS.iter().collect();
     tags.sort_unstable();
     let mut hasher = blake3::Hasher::new();
     for (path, tag) in tags {
@@ -42,7 +42,7 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     }
     hasher.finalize().to_hex()[..16].to_owned()
 });
-static FIRST_PAGE: LazyLock<String> = LazyLock::new(|| {
+static INDEX_HTML: LazyLock<String> = LazyLock::new(|| {
     let page = FILES.get_file("index.html");
     let page = page.and_then(|page| page.contents_utf8());
     page.unwrap_or_default()
@@ -50,7 +50,7 @@ static FIRST_PAGE: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// Only the platform's own scripts run, and only the platform is asked. No page of others can show the console in a frame.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Routes of the pages. Everybody may read them: what they show is asked for with a token.
@@ -59,8 +59,8 @@ pub fn router<S: Clone + Send + Sync + 'static>() -> Router<S> {
         .route(
             "/",
             get(async || {
-                let fixed = headers("index.html", "no-cache");
-                (fixed, FIRST_PAGE.as_str()).into_response()
+                let common_headers = headers("index.html", "no-cache");
+                (common_headers, INDEX_HTML.as_str()).into_response()
             }),
         )
         .route(
@@ -97,14 +97,14 @@ pub fn failed_login(error: &ApiError) -> Response {
 fn headers(path: &str, caching: &'static str) -> [(HeaderName, &'static str); 5] {
     [
         (header::CONTENT_TYPE, media_type(path)),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CSP),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, caching),
     ]
 }
 
-fn file(path: &str, asked: &HeaderMap) -> Response {
+fn file(path: &str, request_headers: &HeaderMap) -> Response {
     let is_version = |part: &str| part.len() == VERSION.len() && !part.contains('.');
     let (path, caching) = match path.split_once('/') {
         Some((version, path)) if version == *VERSION => (path, "max-age=31536000, immutable"),
@@ -112,13 +112,13 @@ fn file(path: &str, asked: &HeaderMap) -> Response {
         Some((version, path)) if is_version(version) => (path, "no-cache"),
         _ => (path, "no-cache"),
     };
-    let (Some(file), Some(tag)) = (FILES.get_file(path), TAGS.get(path)) else {
+    let (Some(file), Some(tag)) = (FILES.get_file(path), ETAGS.get(path)) else {
         return (StatusCode::NOT_FOUND, "the console has no such file").into_response();
     };
-    let fixed = headers(path, caching);
-    let tagged = [(header::ETAG, tag.clone())];
-    if asked.get(header::IF_NONE_MATCH) == Some(tag) {
-        return (StatusCode::NOT_MODIFIED, fixed, tagged).into_response();
+    let common_headers = headers(path, caching);
+    let etag_header = [(header::ETAG, tag.clone())];
+    if request_headers.get(header::IF_NONE_MATCH) == Some(tag) {
+        return (StatusCode::NOT_MODIFIED, common_headers, etag_header).into_response();
     }
-    (fixed, tagged, file.contents()).into_response()
+    (common_headers, etag_header, file.contents()).into_response()
 }

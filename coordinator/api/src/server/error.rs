@@ -3,10 +3,10 @@
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_driver::ProposeError;
 use coordinator_reports::friction::FrictionCause;
-use coordinator_services::credentials::secrets::NoRandomness;
+use coordinator_services::credentials::secrets::RandomError;
 use coordinator_tracking::{BlobError, TrackingError};
 use platform_proto::http::ErrorBody;
 use platform_spec::{InvalidName, InvalidValue};
@@ -74,17 +74,17 @@ impl ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         // For the middleware that counts refusals.
-        let cause = FrictionCause::of_error(&self.body.code, &self.body.message);
+        let cause = FrictionCause::from_error(&self.body.code, &self.body.message);
         (self.status, Extension(cause), Json(self.body)).into_response()
     }
 }
 
 /// The longest text of the framework's own that is passed on.
-const LONGEST_REJECTION_BYTES: usize = 16 * 1024;
+const MAX_REJECTION_BYTES: usize = 16 * 1024;
 
 /// Gives the framework's own rejections (a body, a query or a path that does not parse, a method that a
 /// route does not have) the shape of every other error.
-pub async fn in_one_shape(response: Response) -> Response {
+pub async fn normalize_rejection(response: Response) -> Response {
     let status = response.status();
     let plain = response
         .headers()
@@ -94,7 +94,7 @@ pub async fn in_one_shape(response: Response) -> Response {
         return response;
     }
     // An answer to HEAD, or a method that is not there: no words, but still the right code.
-    let text = axum::body::to_bytes(response.into_body(), LONGEST_REJECTION_BYTES)
+    let text = axum::body::to_bytes(response.into_body(), MAX_REJECTION_BYTES)
         .await
         .map_or_else(
             |_| String::new(),
@@ -115,21 +115,21 @@ pub async fn in_one_shape(response: Response) -> Response {
     .into_response()
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
-        let (status, code) = match refusal.kind {
-            RefusalKind::Invalid => (StatusCode::BAD_REQUEST, "invalid"),
-            RefusalKind::Refused => (StatusCode::UNPROCESSABLE_ENTITY, "refused"),
-            RefusalKind::NotFound => (StatusCode::NOT_FOUND, "not-found"),
-            RefusalKind::Conflict => (StatusCode::CONFLICT, "conflict"),
+impl From<Rejection> for ApiError {
+    fn from(rejection: Rejection) -> Self {
+        let (status, code) = match rejection.kind {
+            RejectionKind::Invalid => (StatusCode::BAD_REQUEST, "invalid"),
+            RejectionKind::Refused => (StatusCode::UNPROCESSABLE_ENTITY, "refused"),
+            RejectionKind::NotFound => (StatusCode::NOT_FOUND, "not-found"),
+            RejectionKind::Conflict => (StatusCode::CONFLICT, "conflict"),
         };
         Self {
             status,
             body: ErrorBody {
                 code: code.to_owned(),
-                message: refusal.message,
-                allowed: refusal.allowed,
-                hint: refusal.hint,
+                message: rejection.message,
+                allowed: rejection.allowed,
+                hint: rejection.hint,
                 watermark: None,
             },
         }
@@ -138,7 +138,7 @@ impl From<Refusal> for ApiError {
 
 impl From<InvalidValue> for ApiError {
     fn from(error: InvalidValue) -> Self {
-        Refusal::from(error).into()
+        Rejection::from(error).into()
     }
 }
 
@@ -161,8 +161,8 @@ impl From<ProposeError> for ApiError {
     }
 }
 
-impl From<NoRandomness> for ApiError {
-    fn from(error: NoRandomness) -> Self {
+impl From<RandomError> for ApiError {
+    fn from(error: RandomError) -> Self {
         Self::internal(error.to_string())
     }
 }

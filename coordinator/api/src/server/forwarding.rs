@@ -13,7 +13,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use coordinator_driver::{Caller, DriverHandle};
 use coordinator_replica::Role;
-use platform_proto::http::{ON_BEHALF_OF, PASSED_ON};
+use platform_proto::http::{FORWARDED_HEADER, ON_BEHALF_OF};
 use platform_transport::{Connector, HttpClient, Party, Subject};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,25 +22,25 @@ use tokio::time::Instant;
 
 /// For so long a call waits for a leader. Elections take one second; whoever hears of none by then may be
 /// cut off from the others, and clients know them too.
-const LEADER_WITHIN: Duration = Duration::from_secs(2);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader that can be reached at all takes a connection within this.
-const CONNECTED_WITHIN: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader that does not answer a ping within this is connected to anew.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const NO_LEADER: &str = "no coordinator leads";
 /// Between two questions to a leader that was elected just now.
-const AGAIN_AFTER: Duration = Duration::from_millis(5);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The way to the other coordinators.
-pub struct PassingOn {
+pub struct Forwarder {
     driver: DriverHandle,
     client: HttpClient<Body>,
 }
 
-impl PassingOn {
+impl Forwarder {
     /// By connections on which this coordinator proves itself.
     pub fn new(driver: DriverHandle, connector: Connector) -> Self {
-        let connector = connector.within(CONNECTED_WITHIN);
+        let connector = connector.with_timeout(CONNECT_TIMEOUT);
         // A leader whose machine is gone says nothing, and agents' sessions lead through here.
         let client = HttpClient::with_keep_alive(connector, KEEP_ALIVE);
         Self { driver, client }
@@ -49,7 +49,7 @@ impl PassingOn {
     /// An agent's session lasts, and so does a visit, whose reader may be slow; a connection carries two hundred
     /// streams at most: each gets one of its own. Everything else shares one.
     fn client_for(&self, request: &Request) -> HttpClient<Body> {
-        if is_session(request) || is_visit(request) {
+        if is_agent_session(request) || is_exec_session(request) {
             self.client.with_new_pool()
         } else {
             self.client.clone()
@@ -58,62 +58,62 @@ impl PassingOn {
 }
 
 /// Whether an agent opens its session.
-fn is_session(request: &Request) -> bool {
+fn is_agent_session(request: &Request) -> bool {
     is_grpc(request.headers()) && request.uri().path().ends_with("/Session")
 }
 
 /// Whether somebody goes into a run, or an agent leads them in.
-fn is_visit(request: &Request) -> bool {
+fn is_exec_session(request: &Request) -> bool {
     let path = request.uri().path();
     path.starts_with("/v1/runs/") && (path.ends_with("/exec") || path.ends_with("/enter"))
         || is_grpc(request.headers()) && path.ends_with("/Visit")
 }
 
 /// Middleware of every route that needs the leader.
-pub async fn to_the_leader(
-    State(passing_on): State<Option<Arc<PassingOn>>>,
+pub async fn route_to_leader(
+    State(forwarder): State<Option<Arc<Forwarder>>>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let Some(passing_on) = &passing_on else {
+    let Some(forwarder) = &forwarder else {
         return next.run(request).await;
     };
     let is_read = is_read(&request);
     // Without a leader any coordinator says whom it hears.
     let is_status = is_read && request.uri().path() == CLUSTER;
-    let is_passed_on = request.headers().contains_key(PASSED_ON);
-    let deadline = Instant::now() + LEADER_WITHIN;
-    let mut role = passing_on.driver.watch_role();
+    let is_forwarded = request.headers().contains_key(FORWARDED_HEADER);
+    let deadline = Instant::now() + LEADER_TIMEOUT;
+    let mut role = forwarder.driver.watch_role();
     loop {
-        let now = *role.borrow_and_update();
-        let pause = match now {
+        let current = *role.borrow_and_update();
+        let delay = match current {
             // What is answered from the state is confirmed first; changes prove the lead themselves.
-            Role::Leader if !is_read || passing_on.driver.linearize().await.is_ok() => {
+            Role::Leader if !is_read || forwarder.driver.linearize().await.is_ok() => {
                 return next.run(request).await;
             }
-            Role::Leader => AGAIN_AFTER,
+            Role::Leader => RETRY_DELAY,
             Role::Follower {
                 leader: Some(leader),
-            } if !is_passed_on => {
+            } if !is_forwarded => {
                 // What is stored by its content needs no leader.
                 let needs_leader = !is_blob(&request);
-                let passed = tokio::select! {
-                    passed = pass_on(passing_on, leader, &mut request) => passed,
+                let forwarded = tokio::select! {
+                    forwarded = forward(forwarder, leader, &mut request) => forwarded,
                     // It may never answer: whoever asks again, by the same key, is led to its heir.
-                    () = replaced(&mut role, leader), if needs_leader => {
+                    () = leader_changed(&mut role, leader), if needs_leader => {
                         Err(format!("coordinator {leader} leads no more"))
                     }
                 };
-                match passed {
+                match forwarded {
                     Ok(response) => return response,
-                    Err(why) if !is_status => return unavailable(&request, &why),
+                    Err(reason) if !is_status => return unavailable(&request, &reason),
                     // Soon this one knows that nobody leads.
-                    Err(_) => AGAIN_AFTER,
+                    Err(_) => RETRY_DELAY,
                 }
             }
-            Role::Follower { .. } => LEADER_WITHIN,
+            Role::Follower { .. } => LEADER_TIMEOUT,
         };
-        let until = deadline.min(Instant::now() + pause);
+        let until = deadline.min(Instant::now() + delay);
         if tokio::time::timeout_at(until, role.changed())
             .await
             .is_err()
@@ -131,7 +131,7 @@ pub async fn to_the_leader(
 fn is_read(request: &Request) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD)
         || request.uri().path().starts_with("/v1/search/")
-        || is_grpc(request.headers()) && !is_session(request)
+        || is_grpc(request.headers()) && !is_agent_session(request)
 }
 
 fn is_blob(request: &Request) -> bool {
@@ -140,23 +140,23 @@ fn is_blob(request: &Request) -> bool {
 }
 
 /// Waits until somebody else leads. That nobody does, for a moment, says nothing of a call under way.
-async fn replaced(role: &mut watch::Receiver<Role>, leader: u64) {
-    let has_heir = |role: &Role| match role {
+async fn leader_changed(role: &mut watch::Receiver<Role>, leader: u64) {
+    let has_new_leader = |role: &Role| match role {
         Role::Leader => true,
-        Role::Follower { leader: now } => now.is_some_and(|now| now != leader),
+        Role::Follower { leader: current } => current.is_some_and(|current| current != leader),
     };
     // A driver that has stopped has nothing to say of it.
-    if role.wait_for(has_heir).await.is_err() {
+    if role.wait_for(has_new_leader).await.is_err() {
         std::future::pending().await
     }
 }
 
-async fn pass_on(
-    passing_on: &PassingOn,
+async fn forward(
+    forwarder: &Forwarder,
     leader: u64,
     request: &mut Request,
 ) -> Result<Response, String> {
-    let address = passing_on
+    let address = forwarder
         .driver
         .read(|state| {
             let coordinators = &state.cluster().coordinators;
@@ -174,17 +174,17 @@ async fn pass_on(
         Some(subject) if matches!(subject.party, Party::Agent(_)) => Some(subject.to_string()),
         _ => None,
     };
-    let client = passing_on.client_for(request);
-    let mut passed = http::Request::new(std::mem::take(request.body_mut()));
-    *passed.method_mut() = request.method().clone();
-    *passed.uri_mut() = uri;
-    *passed.headers_mut() = request.headers().clone();
-    let headers = passed.headers_mut();
+    let client = forwarder.client_for(request);
+    let mut forwarded = http::Request::new(std::mem::take(request.body_mut()));
+    *forwarded.method_mut() = request.method().clone();
+    *forwarded.uri_mut() = uri;
+    *forwarded.headers_mut() = request.headers().clone();
+    let headers = forwarded.headers_mut();
     for name in [header::HOST, header::CONNECTION, header::TRANSFER_ENCODING] {
         headers.remove(name);
     }
     headers.insert(
-        HeaderName::from_static(PASSED_ON),
+        HeaderName::from_static(FORWARDED_HEADER),
         HeaderValue::from_static("1"),
     );
     headers.remove(ON_BEHALF_OF);
@@ -192,7 +192,7 @@ async fn pass_on(
         headers.insert(HeaderName::from_static(ON_BEHALF_OF), value);
     }
     let response = client
-        .request(passed)
+        .request(forwarded)
         .await
         .map_err(|error| format!("coordinator {leader} does not answer: {error}"))?;
     Ok(response.map(Body::new))
@@ -201,11 +201,11 @@ async fn pass_on(
 /// Whose certificate a call comes with: shown here, or to the coordinator that passed it on.
 pub fn subject(caller: Option<&ConnectInfo<Caller>>, headers: &HeaderMap) -> Option<Subject> {
     let ConnectInfo(caller) = caller?;
-    let shown = caller.subject.as_deref()?;
+    let peer = caller.subject.as_deref()?;
     let on_behalf_of = headers.get(ON_BEHALF_OF);
-    match (&shown.party, on_behalf_of) {
+    match (&peer.party, on_behalf_of) {
         (Party::Coordinator(_), Some(uri)) => uri.to_str().ok()?.parse().ok(),
-        _ => Some(shown.clone()),
+        _ => Some(peer.clone()),
     }
 }
 
@@ -215,15 +215,15 @@ fn is_grpc(headers: &HeaderMap) -> bool {
         .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-fn unavailable(request: &Request, why: &str) -> Response {
+fn unavailable(request: &Request, reason: &str) -> Response {
     if is_grpc(request.headers()) {
-        return tonic::Status::unavailable(why).into_http();
+        return tonic::Status::unavailable(reason).into_http();
     }
-    let hint = match why {
+    let hint = match reason {
         NO_LEADER => "see which coordinators are heard, and how to go on: platform cluster status",
         _ => "try again with the same idempotency key",
     };
-    let mut response = ApiError::unavailable(why).hint(hint).into_response();
+    let mut response = ApiError::unavailable(reason).hint(hint).into_response();
     let headers = response.headers_mut();
     headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
     response

@@ -8,7 +8,7 @@ use platform_proto::http::IDEMPOTENCY_KEY;
 use std::convert::Infallible;
 
 /// Longest key that is accepted.
-pub const LONGEST_KEY: usize = 200;
+pub const MAX_KEY_BYTES: usize = 200;
 
 /// The header as the client sent it. Handlers check it when they use it: a caller without the right to make the change
 /// gets that error first.
@@ -31,14 +31,14 @@ impl IdempotencyKey {
     }
 
     /// The key, if the client sent a valid one or none.
-    pub fn checked(&self) -> Result<Option<String>, ApiError> {
+    pub fn validate(&self) -> Result<Option<String>, ApiError> {
         let Some(value) = &self.0 else {
             return Ok(None);
         };
         let text = value.to_str().unwrap_or("");
-        if text.is_empty() || text.len() > LONGEST_KEY {
+        if text.is_empty() || text.len() > MAX_KEY_BYTES {
             return Err(ApiError::invalid("the idempotency key is not valid")
-                .allowed(format!("1 to {LONGEST_KEY} visible ASCII characters")));
+                .allowed(format!("1 to {MAX_KEY_BYTES} visible ASCII characters")));
         }
         Ok(Some(text.to_owned()))
     }

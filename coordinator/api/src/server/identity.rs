@@ -8,10 +8,10 @@ use platform_spec::{Epoch, Role, RunId, TenantName, UserName};
 use std::collections::BTreeSet;
 
 /// Administrators that a refusal names.
-const MOST_NAMED: usize = 3;
+const MAX_LISTED_ADMINS: usize = 3;
 
 /// Something that a user has submitted.
-pub struct Owned<'a> {
+pub struct Ownership<'a> {
     /// `run-17`.
     pub name: String,
     /// Who submitted it.
@@ -22,23 +22,23 @@ pub struct Owned<'a> {
     pub tenant: &'a TenantName,
 }
 
-impl<'a> From<&'a Run> for Owned<'a> {
+impl<'a> From<&'a Run> for Ownership<'a> {
     fn from(run: &'a Run) -> Self {
         Self {
             name: run.id.to_string(),
             user: &run.user,
-            users_tenant: run.users_tenant(),
+            users_tenant: run.submitter_tenant(),
             tenant: &run.tenant,
         }
     }
 }
 
-impl<'a> From<&'a Array> for Owned<'a> {
+impl<'a> From<&'a Array> for Ownership<'a> {
     fn from(array: &'a Array) -> Self {
         Self {
             name: array.id.to_string(),
             user: &array.user,
-            users_tenant: array.users_tenant(),
+            users_tenant: array.submitter_tenant(),
             tenant: &array.tenant,
         }
     }
@@ -58,20 +58,20 @@ pub struct Identity {
     /// The actor of this caller's log entries.
     pub(super) actor: String,
     /// All tenants below its own, of who administers that.
-    pub below: BTreeSet<TenantName>,
+    pub descendants: BTreeSet<TenantName>,
 }
 
 impl Identity {
     /// Whether no user of another tenant has or had the caller's name: what older versions recorded of a user without
     /// the tenant is then theirs.
-    pub fn has_name_alone(&self, state: &Replicated) -> bool {
-        let mut namesakes = state.tokens().values();
-        namesakes.all(|token| token.user != self.user || token.tenant == self.tenant)
+    pub fn has_unique_name(&self, state: &Replicated) -> bool {
+        let mut tokens = state.tokens().values();
+        tokens.all(|token| token.user != self.user || token.tenant == self.tenant)
     }
 
     /// The run whose program calls, by the token that the platform gave it.
     pub fn run(&self) -> Option<RunId> {
-        run_of(&self.token).map(|(run, _)| run)
+        parse_run_token_id(&self.token).map(|(run, _)| run)
     }
 
     /// The actor of this caller's log entries.
@@ -100,13 +100,17 @@ impl Identity {
     }
 
     /// Refuses a caller who neither submitted something nor administers the tenant that it belongs to.
-    pub fn require_own(&self, state: &Replicated, thing: &Owned<'_>) -> Result<(), ApiError> {
-        let Owned {
+    pub fn require_owner(
+        &self,
+        state: &Replicated,
+        resource: &Ownership<'_>,
+    ) -> Result<(), ApiError> {
+        let Ownership {
             name,
             user,
             users_tenant,
             tenant,
-        } = thing;
+        } = resource;
         let administers = self.role.includes(Role::TenantAdmin) && self.may_see(tenant);
         if administers || self.owns(user, users_tenant) {
             return Ok(());
@@ -121,7 +125,7 @@ impl Identity {
             .collect();
         administrators.sort_unstable();
         administrators.dedup();
-        administrators.truncate(MOST_NAMED);
+        administrators.truncate(MAX_LISTED_ADMINS);
         let others = match administrators.as_slice() {
             [] => "a platform administrator".to_owned(),
             some => format!("an administrator of tenant {tenant}: {}", some.join(", ")),
@@ -144,23 +148,23 @@ impl Identity {
     pub fn may_see_named(&self, tenant: &str) -> bool {
         self.role.includes(Role::PlatformAdmin)
             || self.tenant.as_str() == tenant
-            || self.below.contains(tenant)
+            || self.descendants.contains(tenant)
     }
 
     /// The tenants whose reports this caller may read; `None`: every one's.
-    pub fn reads(&self) -> Option<BTreeSet<TenantName>> {
-        let own = self.below.iter().chain([&self.tenant]);
+    pub fn visible_tenants(&self) -> Option<BTreeSet<TenantName>> {
+        let own = self.descendants.iter().chain([&self.tenant]);
         (!self.role.includes(Role::PlatformAdmin)).then(|| own.cloned().collect())
     }
 }
 
 /// What stands for the id of a run's token.
-pub(crate) fn name_of(run: RunId, epoch: Epoch) -> String {
+pub(crate) fn run_token_id(run: RunId, epoch: Epoch) -> String {
     format!("{run}/{}", epoch.0)
 }
 
 /// The run and epoch of such a name.
-pub(crate) fn run_of(name: &str) -> Option<(RunId, Epoch)> {
+pub(crate) fn parse_run_token_id(name: &str) -> Option<(RunId, Epoch)> {
     let (run, epoch) = name.split_once('/')?;
     Some((run.parse().ok()?, Epoch(epoch.parse().ok()?)))
 }

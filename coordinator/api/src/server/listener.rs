@@ -10,7 +10,7 @@ use coordinator_driver::Caller;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
-use platform_transport::{Stranger, Strangers, Subject};
+use platform_transport::{PreAuthGuard, PreAuthLimiter, Subject};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 use tower_layer::Layer as _;
 
 /// Connections that are through and wait to be served.
-const CONNECTIONS_WAITING: usize = 64;
+const ACCEPT_QUEUE_CAPACITY: usize = 64;
 /// Holds one chunk of an upload. `axum::serve` cannot change the default of 16 KiB.
 const MAX_FRAME_BYTES: u32 = 2 << 20;
 /// Holds several chunks of an upload, so that its sender need not wait for each.
@@ -34,27 +34,27 @@ const WINDOW_BYTES: u32 = 4 << 20;
 /// A connection, which ends when its caller has to leave.
 struct Connection {
     stream: Stream,
-    standing: Arc<Stranger>,
+    auth_state: Arc<PreAuthGuard>,
     /// Absent once the caller is known.
-    has_to_leave: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    eviction: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl Connection {
-    fn new(stream: Stream, standing: &Arc<Stranger>) -> Self {
+    fn new(stream: Stream, auth_state: &Arc<PreAuthGuard>) -> Self {
         Self {
             stream,
-            standing: Arc::clone(standing),
-            has_to_leave: Some(Box::pin(Arc::clone(standing).has_to_leave())),
+            auth_state: Arc::clone(auth_state),
+            eviction: Some(Box::pin(Arc::clone(auth_state).evicted())),
         }
     }
 
     /// Whether it has to end now; else whoever polls is woken when it has to.
-    fn has_to_end(&mut self, context: &mut Context<'_>) -> bool {
-        if self.standing.is_known() {
-            self.has_to_leave = None;
+    fn poll_evicted(&mut self, context: &mut Context<'_>) -> bool {
+        if self.auth_state.is_authenticated() {
+            self.eviction = None;
         }
-        let has_to_leave = self.has_to_leave.as_mut();
-        has_to_leave.is_some_and(|leave| leave.as_mut().poll(context).is_ready())
+        let eviction = self.eviction.as_mut();
+        eviction.is_some_and(|future| future.as_mut().poll(context).is_ready())
     }
 }
 
@@ -73,7 +73,7 @@ pub async fn serve(
     router: Router,
     shutdown: CancellationToken,
 ) {
-    let (accepted, mut connections) = mpsc::channel(CONNECTIONS_WAITING);
+    let (accepted, mut connections) = mpsc::channel(ACCEPT_QUEUE_CAPACITY);
     tokio::spawn(accept(socket, tls, accepted));
     // Builds the routes once, and not for each request.
     let router: Router = router.with_state(());
@@ -125,51 +125,51 @@ async fn serve_connection(
 async fn accept(
     mut socket: TcpListener,
     tls: Option<TlsAcceptor>,
-    through: mpsc::Sender<(Connection, Caller)>,
+    established: mpsc::Sender<(Connection, Caller)>,
 ) {
-    let strangers = Strangers::of_this_process();
+    let unauthenticated = PreAuthLimiter::from_fd_limit();
     loop {
         let (stream, _) = tokio::select! {
             accepted = Listener::accept(&mut socket) => accepted,
-            () = through.closed() => return,
+            () = established.closed() => return,
         };
         // Small answers must not wait for more to send.
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "no TCP_NODELAY");
         }
-        let standing = strangers.admit();
+        let auth_state = unauthenticated.admit();
         let Some(tls) = tls.clone() else {
-            let connection = Connection::new(Stream::Plain(stream), &standing);
+            let connection = Connection::new(Stream::Plain(stream), &auth_state);
             let caller = Caller {
                 subject: None,
-                standing,
+                auth_state,
             };
-            if through.send((connection, caller)).await.is_err() {
+            if established.send((connection, caller)).await.is_err() {
                 return;
             }
             continue;
         };
-        let through = through.clone();
+        let established = established.clone();
         tokio::spawn(async move {
-            let shaken = tokio::select! {
-                shaken = tls.accept(stream) => shaken,
-                () = Arc::clone(&standing).has_to_leave() => return,
+            let handshake = tokio::select! {
+                handshake = tls.accept(stream) => handshake,
+                () = Arc::clone(&auth_state).evicted() => return,
             };
-            match shaken {
+            match handshake {
                 Ok(stream) => {
                     let certificates = stream.get_ref().1.peer_certificates();
                     let certificate = certificates.and_then(<[_]>::first);
-                    let subject = certificate.and_then(|der| Subject::of_certificate(der));
+                    let subject = certificate.and_then(|der| Subject::from_certificate(der));
                     // A machine of this cluster. Whether it still is one, whoever answers it finds out.
                     if subject.is_some() {
-                        standing.is_known_now();
+                        auth_state.mark_authenticated();
                     }
-                    let connection = Connection::new(Stream::Tls(Box::new(stream)), &standing);
+                    let connection = Connection::new(Stream::Tls(Box::new(stream)), &auth_state);
                     let caller = Caller {
                         subject: subject.map(Arc::new),
-                        standing,
+                        auth_state,
                     };
-                    let _ = through.send((connection, caller)).await;
+                    let _ = established.send((connection, caller)).await;
                 }
                 Err(error) => tracing::debug!(%error, "no handshake"),
             }
@@ -183,7 +183,7 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.has_to_end(context) {
+        if self.poll_evicted(context) {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         match &mut self.stream {

@@ -6,7 +6,7 @@
 
 use super::error::ApiError;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use coordinator_services::credentials::sso::{Sealed, SignOnClient};
+use coordinator_services::credentials::sso::{SsoClient, SsoSecretKind};
 use coordinator_sso::CodeSecrets;
 use platform_spec::SignOnSettings;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Requests to the provider that anonymous callers can cause at a time.
-const MOST_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 
 /// How a login is completed.
 #[derive(Serialize, Deserialize)]
@@ -40,67 +40,74 @@ pub(crate) struct Ticket {
 }
 
 /// The refusal of a login that cannot be completed.
-pub fn start_again(message: impl Into<String>) -> ApiError {
+pub fn login_failed(message: impl Into<String>) -> ApiError {
     ApiError::invalid(message).hint("begin the login again")
 }
 
 impl Ticket {
     /// The ticket as its holder gets it.
-    pub fn seal(
+    pub fn encrypt(
         &self,
-        client: &SignOnClient,
+        client: &SsoClient,
         settings: &SignOnSettings,
     ) -> Result<String, ApiError> {
         let text = serde_json::to_string(self).expect("text and numbers are JSON");
-        Ok(BASE64_URL_SAFE_NO_PAD.encode(client.close(settings, Sealed::Ticket, &text)?))
+        Ok(
+            BASE64_URL_SAFE_NO_PAD.encode(client.encrypt(
+                settings,
+                SsoSecretKind::Ticket,
+                &text,
+            )?),
+        )
     }
 
     /// Reads a ticket that this cluster has sealed and that has not expired.
-    pub fn open(
-        client: &SignOnClient,
+    pub fn decrypt(
+        client: &SsoClient,
         settings: &SignOnSettings,
         text: &str,
         now_us: u64,
     ) -> Result<Self, ApiError> {
-        let sealed = BASE64_URL_SAFE_NO_PAD.decode(text).ok();
-        let opened = sealed.and_then(|sealed| client.open(settings, Sealed::Ticket, &sealed));
-        let ticket: Option<Self> = opened.and_then(|text| serde_json::from_str(&text).ok());
+        let encrypted = BASE64_URL_SAFE_NO_PAD.decode(text).ok();
+        let decrypted = encrypted
+            .and_then(|encrypted| client.decrypt(settings, SsoSecretKind::Ticket, &encrypted));
+        let ticket: Option<Self> = decrypted.and_then(|text| serde_json::from_str(&text).ok());
         let ticket = ticket.filter(|ticket| ticket.until_us > now_us);
-        ticket.ok_or_else(|| start_again("this login was not begun here, or has expired"))
+        ticket.ok_or_else(|| login_failed("this login was not begun here, or has expired"))
     }
 }
 
 /// Limits what tickets can cause: each is used once, and few at a time.
-pub struct Logins {
+pub struct LoginLimiter {
     /// States of logins that are being completed or have been, with their expiry. A new leader starts without them, and
     /// relies on the provider to accept a code only once.
     used: Mutex<HashMap<String, u64>>,
     requests: Semaphore,
 }
 
-impl Default for Logins {
+impl Default for LoginLimiter {
     fn default() -> Self {
         Self {
             used: Mutex::default(),
-            requests: Semaphore::new(MOST_AT_ONCE),
+            requests: Semaphore::new(MAX_CONCURRENT_REQUESTS),
         }
     }
 }
 
 /// The sole right to complete a login. Unless it is spent, dropping it lets the ticket be tried again.
-pub(crate) struct Claim<'a> {
-    logins: &'a Logins,
+pub(crate) struct TicketClaim<'a> {
+    logins: &'a LoginLimiter,
     state: Option<&'a str>,
 }
 
-impl Claim<'_> {
+impl TicketClaim<'_> {
     /// The provider has accepted the login.
     pub fn spend(mut self) {
         self.state = None;
     }
 }
 
-impl Drop for Claim<'_> {
+impl Drop for TicketClaim<'_> {
     fn drop(&mut self) {
         if let Some(state) = self.state {
             self.logins.used().remove(state);
@@ -108,7 +115,7 @@ impl Drop for Claim<'_> {
     }
 }
 
-impl Logins {
+impl LoginLimiter {
     fn used(&self) -> MutexGuard<'_, HashMap<String, u64>> {
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -117,7 +124,7 @@ impl Logins {
     pub fn permit(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         self.requests.try_acquire().map_err(|_| {
             ApiError::unavailable(format!(
-                "{MOST_AT_ONCE} logins are waiting for the provider"
+                "{MAX_CONCURRENT_REQUESTS} logins are waiting for the provider"
             ))
             .hint("try again in a moment")
         })
@@ -128,12 +135,12 @@ impl Logins {
         &'a self,
         ticket: &'a Ticket,
         now_us: u64,
-    ) -> Result<Claim<'a>, ApiError> {
+    ) -> Result<TicketClaim<'a>, ApiError> {
         let mut used = self.used();
         used.retain(|_, until_us| *until_us > now_us);
         match used.insert(ticket.state.clone(), ticket.until_us) {
-            Some(_) => Err(start_again("this login has been used already")),
-            None => Ok(Claim {
+            Some(_) => Err(login_failed("this login has been used already")),
+            None => Ok(TicketClaim {
                 logins: self,
                 state: Some(&ticket.state),
             }),
@@ -144,7 +151,7 @@ impl Logins {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_services::credentials::encryption::Seal;
+    use coordinator_services::credentials::encryption::SecretCipher;
 
     fn ticket() -> Ticket {
         let device_code = "code".to_owned();
@@ -156,26 +163,26 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_opens_until_it_expires_and_only_for_the_same_provider() {
+    fn rejects_expired_truncated_or_wrong_provider_ticket() {
         let folder = tempfile::tempdir().unwrap();
-        let client = SignOnClient::new(Seal::of(None, folder.path()).unwrap());
+        let client = SsoClient::new(SecretCipher::load(None, folder.path()).unwrap());
         let settings = |issuer: &str| SignOnSettings {
             issuer: issuer.to_owned(),
             ..SignOnSettings::default()
         };
-        let sealed = ticket().seal(&client, &settings("one")).unwrap();
-        let opens = |issuer, text: &str, now_us| {
-            Ticket::open(&client, &settings(issuer), text, now_us).is_ok()
+        let encrypted = ticket().encrypt(&client, &settings("one")).unwrap();
+        let decrypts = |issuer, text: &str, now_us| {
+            Ticket::decrypt(&client, &settings(issuer), text, now_us).is_ok()
         };
-        assert!(opens("one", &sealed, 99));
-        assert!(!opens("one", &sealed, 100));
-        assert!(!opens("other", &sealed, 99));
-        assert!(!opens("one", &sealed[4..], 99));
+        assert!(decrypts("one", &encrypted, 99));
+        assert!(!decrypts("one", &encrypted, 100));
+        assert!(!decrypts("other", &encrypted, 99));
+        assert!(!decrypts("one", &encrypted[4..], 99));
     }
 
     #[test]
-    fn only_spent_tickets_are_remembered_and_requests_are_limited() {
-        let (logins, ticket) = (Logins::default(), ticket());
+    fn prevents_ticket_reuse_and_limits_concurrent_requests() {
+        let (logins, ticket) = (LoginLimiter::default(), ticket());
         let first = logins.claim(&ticket, 0).unwrap();
         assert!(logins.claim(&ticket, 0).is_err());
         drop(first);
@@ -183,6 +190,6 @@ mod tests {
         logins.claim(&ticket, 0).unwrap().spend();
         assert!(logins.claim(&ticket, 99).is_err());
         let permits: Vec<_> = std::iter::from_fn(|| logins.permit().ok()).collect();
-        assert_eq!(permits.len(), MOST_AT_ONCE);
+        assert_eq!(permits.len(), MAX_CONCURRENT_REQUESTS);
     }
 }

@@ -2,8 +2,8 @@
 
 /// The media type of a file, by the end of its name.
 pub fn media_type(name: &str) -> &'static str {
-    let ending = name.rsplit_once('.').map_or("", |(_, ending)| ending);
-    match ending.to_ascii_lowercase().as_str() {
+    let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
+    match extension.to_ascii_lowercase().as_str() {
         "txt" | "log" | "md" | "py" | "yaml" | "yml" | "cfg" | "ini" | "toml" => {
             "text/plain; charset=utf-8"
         }

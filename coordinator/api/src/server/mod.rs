@@ -19,11 +19,11 @@ pub(crate) mod schema;
 pub(crate) mod session_codes;
 pub(crate) mod streaming;
 
-pub use app::{App, Parts};
+pub use app::{App, AppState};
 pub use auth::Call;
 pub use error::ApiError;
 pub use idempotency::IdempotencyKey;
-pub use identity::{Identity, Owned};
-pub use login_tickets::Logins;
-pub use rejections::Refusals;
-pub use session_codes::Codes;
+pub use identity::{Identity, Ownership};
+pub use login_tickets::LoginLimiter;
+pub use rejections::RecentRejections;
+pub use session_codes::SessionCodes;

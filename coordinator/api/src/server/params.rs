@@ -5,7 +5,7 @@ use platform_spec::{ArrayId, RunId};
 
 pub(crate) const DEFAULT_PAGE: usize = 50;
 
-pub(crate) const LARGEST_PAGE: usize = 1_000;
+pub(crate) const MAX_PAGE_SIZE: usize = 1_000;
 
 /// Reads `run-17`.
 pub fn run_id(text: &str) -> Result<RunId, ApiError> {
@@ -13,11 +13,11 @@ pub fn run_id(text: &str) -> Result<RunId, ApiError> {
 }
 
 /// Checks the size of a page.
-pub fn page_size(asked: Option<usize>) -> Result<usize, ApiError> {
-    let limit = asked.unwrap_or(DEFAULT_PAGE);
-    if limit == 0 || limit > LARGEST_PAGE {
+pub fn page_size(requested: Option<usize>) -> Result<usize, ApiError> {
+    let limit = requested.unwrap_or(DEFAULT_PAGE);
+    if limit == 0 || limit > MAX_PAGE_SIZE {
         return Err(ApiError::invalid(format!("limit {limit} is out of range"))
-            .allowed(format!("1 to {LARGEST_PAGE}")));
+            .allowed(format!("1 to {MAX_PAGE_SIZE}")));
     }
     Ok(limit)
 }

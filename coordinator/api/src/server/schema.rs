@@ -1,7 +1,7 @@
 //! What a handler takes and returns, read from its signature.
 
-use super::idempotency::LONGEST_KEY;
-use super::streaming::{JsonLines, NDJSON, Octets};
+use super::idempotency::MAX_KEY_BYTES;
+use super::streaming::{JsonLines, NDJSON, OctetStream};
 use super::{ApiError, Call, IdempotencyKey};
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
@@ -12,32 +12,32 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 /// A handler, by the types of its arguments.
-pub trait Described<Arguments> {
+pub trait DescribeHandler<Arguments> {
     /// Adds what it takes and returns.
-    fn describe(types: &mut Types<'_>);
+    fn describe(types: &mut OperationSchemas<'_>);
 }
 
 /// An argument of a handler.
 pub trait Argument {
     /// Adds what it reads from a request. Most read nothing that a client sends on purpose.
-    fn describe(_: &mut Types<'_>) {}
+    fn describe(_: &mut OperationSchemas<'_>) {}
 }
 
 /// What a handler returns.
-pub trait Answer {
+pub trait DescribeResponse {
     /// Adds the response.
-    fn describe(types: &mut Types<'_>);
+    fn describe(types: &mut OperationSchemas<'_>);
 }
 
 macro_rules! described {
     ($($argument:ident)*) => {
-        impl<Handler, Returned, $($argument),*> Described<($($argument,)*)> for Handler
+        impl<Handler, Returned, $($argument),*> DescribeHandler<($($argument,)*)> for Handler
         where
             Handler: Fn($($argument),*) -> Returned,
-            Returned: Future<Output: Answer>,
+            Returned: Future<Output: DescribeResponse>,
             $($argument: Argument),*
         {
-            fn describe(types: &mut Types<'_>) {
+            fn describe(types: &mut OperationSchemas<'_>) {
                 $($argument::describe(types);)*
                 Returned::Output::describe(types);
             }
@@ -59,27 +59,27 @@ impl Argument for HeaderMap {}
 impl Argument for Method {}
 
 impl Argument for IdempotencyKey {
-    fn describe(types: &mut Types<'_>) {
+    fn describe(types: &mut OperationSchemas<'_>) {
         types.parameters.push(json!({
             "name": IDEMPOTENCY_KEY, "in": "header",
             "description": "A random key of your choice. A request that is repeated with the same key is not done twice.",
-            "schema": {"type": "string", "minLength": 1, "maxLength": LONGEST_KEY},
+            "schema": {"type": "string", "minLength": 1, "maxLength": MAX_KEY_BYTES},
         }));
     }
 }
 
 impl<T: JsonSchema> Argument for Path<T> {
-    fn describe(types: &mut Types<'_>) {
+    fn describe(types: &mut OperationSchemas<'_>) {
         let schema = types.schema::<T>();
         types.path = match &schema["prefixItems"] {
-            Value::Array(several) => several.clone(),
+            Value::Array(items) => items.clone(),
             _ => vec![schema],
         };
     }
 }
 
 impl<T: JsonSchema> Argument for Query<T> {
-    fn describe(types: &mut Types<'_>) {
+    fn describe(types: &mut OperationSchemas<'_>) {
         let schema = T::json_schema(types.schemas).to_value();
         let required = schema["required"].as_array().cloned().unwrap_or_default();
         let fields = schema["properties"].as_object().into_iter().flatten();
@@ -101,7 +101,7 @@ impl<T: JsonSchema> Argument for Query<T> {
 }
 
 impl<T: JsonSchema> Argument for Json<T> {
-    fn describe(types: &mut Types<'_>) {
+    fn describe(types: &mut OperationSchemas<'_>) {
         types.body = Some(json!({"application/json": {"schema": types.schema::<T>()}}));
     }
 }
@@ -111,72 +111,72 @@ fn octets() -> Value {
 }
 
 impl Argument for Body {
-    fn describe(types: &mut Types<'_>) {
+    fn describe(types: &mut OperationSchemas<'_>) {
         types.body = Some(octets());
     }
 }
 
 impl Argument for Bytes {
-    fn describe(types: &mut Types<'_>) {
+    fn describe(types: &mut OperationSchemas<'_>) {
         types.body = Some(octets());
     }
 }
 
-impl<T: Answer> Answer for Result<T, ApiError> {
-    fn describe(types: &mut Types<'_>) {
+impl<T: DescribeResponse> DescribeResponse for Result<T, ApiError> {
+    fn describe(types: &mut OperationSchemas<'_>) {
         T::describe(types);
     }
 }
 
-impl<T: JsonSchema> Answer for Json<T> {
-    fn describe(types: &mut Types<'_>) {
+impl<T: JsonSchema> DescribeResponse for Json<T> {
+    fn describe(types: &mut OperationSchemas<'_>) {
         let content = json!({"application/json": {"schema": types.schema::<T>()}});
         types.respond("200", "Done.", content);
     }
 }
 
-impl<T: JsonSchema> Answer for JsonLines<T> {
-    fn describe(types: &mut Types<'_>) {
+impl<T: JsonSchema> DescribeResponse for JsonLines<T> {
+    fn describe(types: &mut OperationSchemas<'_>) {
         let content = json!({NDJSON: {"schema": types.schema::<T>()}});
         types.respond("200", "JSON objects, each on a line of its own.", content);
     }
 }
 
-impl Answer for Octets {
-    fn describe(types: &mut Types<'_>) {
+impl DescribeResponse for OctetStream {
+    fn describe(types: &mut OperationSchemas<'_>) {
         types.respond("200", "Bytes.", octets());
     }
 }
 
-impl Answer for String {
-    fn describe(types: &mut Types<'_>) {
+impl DescribeResponse for String {
+    fn describe(types: &mut OperationSchemas<'_>) {
         let content = json!({"text/plain": {"schema": {"type": "string"}}});
         types.respond("200", "Text.", content);
     }
 }
 
-impl Answer for &'static str {
-    fn describe(types: &mut Types<'_>) {
+impl DescribeResponse for &'static str {
+    fn describe(types: &mut OperationSchemas<'_>) {
         String::describe(types);
     }
 }
 
-impl Answer for () {
-    fn describe(types: &mut Types<'_>) {
+impl DescribeResponse for () {
+    fn describe(types: &mut OperationSchemas<'_>) {
         types.respond("200", "Done. The response has no body.", Value::Null);
     }
 }
 
 /// Of an upload, the only one to return its status.
-impl Answer for StatusCode {
-    fn describe(types: &mut Types<'_>) {
+impl DescribeResponse for StatusCode {
+    fn describe(types: &mut OperationSchemas<'_>) {
         types.respond("201", "Stored.", Value::Null);
         types.respond("200", "Stored before.", Value::Null);
     }
 }
 
 /// What the handler of one operation takes and returns.
-pub struct Types<'a> {
+pub struct OperationSchemas<'a> {
     pub schemas: &'a mut SchemaGenerator,
     /// Of the parameters in the path, in their order.
     pub path: Vec<Value>,
@@ -185,7 +185,7 @@ pub struct Types<'a> {
     pub responses: Map<String, Value>,
 }
 
-impl Types<'_> {
+impl OperationSchemas<'_> {
     fn schema<T: JsonSchema>(&mut self) -> Value {
         self.schemas.subschema_for::<T>().to_value()
     }

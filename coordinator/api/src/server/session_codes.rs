@@ -10,19 +10,19 @@ pub(crate) const CODE_TTL: Duration = Duration::from_secs(60);
 /// Codes that begin sessions, with the tokens for which they stand. The leader alone knows them: one that it forgets is
 /// asked for again.
 #[derive(Default)]
-pub struct Codes(Mutex<HashMap<String, (String, Instant)>>);
+pub struct SessionCodes(Mutex<HashMap<String, (String, Instant)>>);
 
-impl Codes {
-    pub(crate) fn keep(&self, code: String, secret: String) {
+impl SessionCodes {
+    pub(crate) fn insert(&self, code: String, secret: String) {
         let now = Instant::now();
         let mut codes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        codes.retain(|_, (_, until)| *until > now);
+        codes.retain(|_, (_, expires_at)| *expires_at > now);
         codes.insert(code, (secret, now + CODE_TTL));
     }
 
     pub(crate) fn take(&self, code: &str) -> Option<String> {
         let mut codes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (secret, until) = codes.remove(code)?;
-        (until > Instant::now()).then_some(secret)
+        let (secret, expires_at) = codes.remove(code)?;
+        (expires_at > Instant::now()).then_some(secret)
     }
 }

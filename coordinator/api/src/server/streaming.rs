@@ -11,26 +11,26 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// The writing side of a response that lasts, with the type of its lines if they are JSON.
-pub struct Lines<T = Bytes>(mpsc::Sender<Result<Bytes, io::Error>>, PhantomData<fn(T)>);
+pub struct BodySender<T = Bytes>(mpsc::Sender<Result<Bytes, io::Error>>, PhantomData<fn(T)>);
 
 /// Media type of [`JsonLines`].
 pub const NDJSON: &str = "application/x-ndjson";
 
-impl<T> Lines<T> {
+impl<T> BodySender<T> {
     /// A body of what `write` sends until it returns. At most `in_flight` pieces wait for a slow reader;
     /// past it the writer waits. If it fails, the reader sees a broken body, and asks again.
-    pub fn body<Write, Writing>(in_flight: usize, write: Write) -> Body
+    pub fn body<Write, Writing>(capacity: usize, write: Write) -> Body
     where
         Write: FnOnce(Self) -> Writing,
         Writing: Future<Output = Result<(), ApiError>> + Send + 'static,
     {
-        let (sender, receiver) = mpsc::channel(in_flight);
+        let (sender, receiver) = mpsc::channel(capacity);
         let writing = write(Self(sender.clone(), PhantomData));
         tokio::spawn(async move {
             if let Err(error) = writing.await {
-                let broken = io::Error::other(error.body.message);
+                let aborted = io::Error::other(error.body.message);
                 // A reader that left needs no reason.
-                let _ = sender.send(Err(broken)).await;
+                let _ = sender.send(Err(aborted)).await;
             }
         });
         Body::from_stream(ReceiverStream::new(receiver))
@@ -47,7 +47,7 @@ impl<T> Lines<T> {
     }
 }
 
-impl<T: Serialize> Lines<T> {
+impl<T: Serialize> BodySender<T> {
     /// Sends an object as a line of JSON. False: the reader has left.
     pub async fn send_json(&self, line: &T) -> Result<bool, ApiError> {
         let mut bytes =
@@ -62,12 +62,12 @@ pub struct JsonLines<T>(Body, PhantomData<fn() -> T>);
 
 impl<T> JsonLines<T> {
     /// The lines that `write` sends, as [`Lines::body`].
-    pub fn new<Write, Writing>(in_flight: usize, write: Write) -> Self
+    pub fn new<Write, Writing>(capacity: usize, write: Write) -> Self
     where
-        Write: FnOnce(Lines<T>) -> Writing,
+        Write: FnOnce(BodySender<T>) -> Writing,
         Writing: Future<Output = Result<(), ApiError>> + Send + 'static,
     {
-        Self(Lines::body(in_flight, write), PhantomData)
+        Self(BodySender::body(capacity, write), PhantomData)
     }
 }
 
@@ -78,16 +78,16 @@ impl<T> IntoResponse for JsonLines<T> {
 }
 
 /// A response of bytes that only their receiver understands.
-pub struct Octets(Response);
+pub struct OctetStream(Response);
 
-impl Octets {
+impl OctetStream {
     /// The bytes, with further headers where there are some.
     pub fn new(response: impl IntoResponse) -> Self {
         Self(response.into_response())
     }
 }
 
-impl IntoResponse for Octets {
+impl IntoResponse for OctetStream {
     fn into_response(mut self) -> Response {
         let media = HeaderValue::from_static("application/octet-stream");
         self.0.headers_mut().insert(header::CONTENT_TYPE, media);

@@ -6,7 +6,7 @@ use coordinator_core::deployments::{Approval, Deployment, Release, ReleasePhase}
 use coordinator_core::runs::RunPhase;
 use coordinator_core::state::State;
 use coordinator_scheduler::explain;
-use coordinator_scheduler::monitors::canary::{LEAST_REQUESTS, LONGEST_TRIAL_S, QUIET_FOR_S};
+use coordinator_scheduler::monitors::canary::{MAX_DURATION_S, MIN_REQUESTS, NO_TRAFFIC_TIMEOUT_S};
 use platform_proto::http::{
     ApprovalView, DeploymentOverrides, DeploymentView, MetricGateView, ModelRoute, ReleaseStepView,
     ReleaseView, ReplicaRoute, RouteTable, UsualStepView, VersionRoute,
@@ -15,28 +15,32 @@ use platform_spec::ModelName;
 use std::collections::BTreeMap;
 
 /// Releases that say how long a phase usually takes.
-const LATELY: usize = 12;
+const DURATION_SAMPLE_SIZE: usize = 12;
 
 /// Overrides that a client asks for.
-pub fn overrides_from_http(asked: DeploymentOverrides) -> Result<ServingOverrides, ApiError> {
+pub fn overrides_from_http(requested: DeploymentOverrides) -> Result<ServingOverrides, ApiError> {
     Ok(ServingOverrides {
-        replicas: asked.replicas,
-        gpus: asked.gpus,
-        cpu_milli: asked.cpu_milli,
-        memory_mib: asked.memory_mib,
-        threshold: asked.metric.as_deref().map(threshold).transpose()?,
+        replicas: requested.replicas,
+        gpus: requested.gpus,
+        cpu_milli: requested.cpu_milli,
+        memory_mib: requested.memory_mib,
+        threshold: requested
+            .metric
+            .as_deref()
+            .map(parse_threshold)
+            .transpose()?,
     })
 }
 
-fn threshold(text: &str) -> Result<Threshold, ApiError> {
-    let refused = || {
+fn parse_threshold(text: &str) -> Result<Threshold, ApiError> {
+    let invalid = || {
         ApiError::invalid(format!("{text:?} is no condition on a metric"))
             .allowed("METRIC>=NUMBER or METRIC<=NUMBER, as in accuracy>=0.6, rmse<=3.5")
     };
     let (metric, at_least, bound) = match (text.split_once(">="), text.split_once("<=")) {
         (Some((metric, bound)), None) => (metric, true, bound),
         (None, Some((metric, bound))) => (metric, false, bound),
-        _ => return Err(refused()),
+        _ => return Err(invalid()),
     };
     let (metric, bound) = (metric.trim(), bound.trim().parse::<f64>());
     match bound {
@@ -45,7 +49,7 @@ fn threshold(text: &str) -> Result<Threshold, ApiError> {
             at_least,
             bound,
         }),
-        _ => Err(refused()),
+        _ => Err(invalid()),
     }
 }
 
@@ -55,12 +59,13 @@ pub fn deployment_view(
     deployment: &Deployment,
     gateway: Option<&str>,
 ) -> DeploymentView {
-    let url = |rest: String| gateway.map(|gateway| format!("{gateway}/{}{rest}", deployment.model));
+    let url =
+        |suffix: String| gateway.map(|gateway| format!("{gateway}/{}{suffix}", deployment.model));
     let releases = deployment.releases.iter().rev().map(|(version, release)| {
         let ready = release
             .runs
             .iter()
-            .filter(|run| state.is_ready(**run))
+            .filter(|run| state.is_replica_ready(**run))
             .count();
         let ready = u32::try_from(ready).unwrap_or(u32::MAX);
         ReleaseView {
@@ -149,7 +154,7 @@ fn release_view(state: &State, model: &ModelName, version: u64, release: &Releas
             .approval
             .as_ref()
             .map(|approval| approval_view(state, model, version, release, approval)),
-        usual: usual(state, &release.spec.request.framework),
+        usual: typical_durations(state, &release.spec.request.framework),
         memory_mib: release.replica().memory_mib,
         ..planned_view(&release.spec, release.by.as_str())
     }
@@ -185,15 +190,15 @@ fn detail(state: &State, release: &Release) -> Option<String> {
     }
     let runs = match release.phase {
         ReleasePhase::Validating => release.validation.into_iter().collect(),
-        phase if phase.wants_replicas() => release.runs.clone(),
+        phase if phase.needs_replicas() => release.runs.clone(),
         _ => return None,
     };
-    let Some(waiting) = runs.iter().find(|run| !state.is_ready(**run)) else {
+    let Some(waiting) = runs.iter().find(|run| !state.is_replica_ready(**run)) else {
         return (release.phase == ReleasePhase::Promoting && !release.is_paused).then(|| {
             format!(
-                "until {LEAST_REQUESTS} requests can be compared with production's; goes on where nobody asks for {QUIET_FOR_S} s, \
+                "until {MIN_REQUESTS} requests can be compared with production's; goes on where nobody asks for {NO_TRAFFIC_TIMEOUT_S} s, \
                  and after {} min at the latest",
-                LONGEST_TRIAL_S / 60
+                MAX_DURATION_S / 60
             )
         });
     };
@@ -220,7 +225,7 @@ pub fn approval_view(
     release: &Release,
     approval: &Approval,
 ) -> ApprovalView {
-    let said = approval.consent.as_ref();
+    let decision = approval.consent.as_ref();
     let now_us = coordinator_driver::now_us().max(state.time_us());
     ApprovalView {
         model: model.to_string(),
@@ -229,22 +234,22 @@ pub fn approval_view(
         needed_for: approval.needed_for.clone(),
         digest: approval.digest.clone(),
         expires_us: approval.expires_us,
-        state: match said {
-            Some(said) if said.agrees => "approved",
+        state: match decision {
+            Some(decision) if decision.agrees => "approved",
             Some(_) => "denied",
             None if release.phase != ReleasePhase::AwaitingApproval => "withdrawn",
             None if approval.expires_us <= now_us => "expired",
             None => "awaited",
         }
         .to_owned(),
-        by: said.map(|said| said.by.to_string()),
-        reason: said.and_then(|said| said.reason.clone()),
+        by: decision.map(|decision| decision.by.to_string()),
+        reason: decision.and_then(|decision| decision.reason.clone()),
     }
 }
 
 /// How long the last releases of a framework took for each phase that ends by itself.
-fn usual(state: &State, framework: &str) -> Vec<UsualStepView> {
-    let mut took: BTreeMap<ReleasePhase, Vec<(u64, u64)>> = BTreeMap::new();
+fn typical_durations(state: &State, framework: &str) -> Vec<UsualStepView> {
+    let mut durations: BTreeMap<ReleasePhase, Vec<(u64, u64)>> = BTreeMap::new();
     let releases = state
         .deployments()
         .values()
@@ -254,24 +259,25 @@ fn usual(state: &State, framework: &str) -> Vec<UsualStepView> {
         for pair in release.steps.windows(2) {
             let (step, next) = (pair[0], pair[1]);
             if next.phase != ReleasePhase::Failed {
-                let lasted = next.at_us.saturating_sub(step.at_us);
-                took.entry(step.phase)
+                let duration_us = next.at_us.saturating_sub(step.at_us);
+                durations
+                    .entry(step.phase)
                     .or_default()
-                    .push((next.at_us, lasted));
+                    .push((next.at_us, duration_us));
             }
         }
     }
     let mut usual = Vec::new();
     for phase in [ReleasePhase::Validating, ReleasePhase::Starting] {
-        let Some(mut spans) = took.remove(&phase) else {
+        let Some(mut spans) = durations.remove(&phase) else {
             continue;
         };
         spans.sort_unstable();
         let mut newest: Vec<u64> = spans
             .iter()
             .rev()
-            .take(LATELY)
-            .map(|(_, lasted)| *lasted)
+            .take(DURATION_SAMPLE_SIZE)
+            .map(|(_, duration_us)| *duration_us)
             .collect();
         newest.sort_unstable();
         usual.push(UsualStepView {
@@ -285,7 +291,7 @@ fn usual(state: &State, framework: &str) -> Vec<UsualStepView> {
 
 /// Whether it has no replica just because nobody asks.
 fn is_asleep(release: &Release) -> bool {
-    release.may_sleep() && release.replicas == 0
+    release.can_scale_to_zero() && release.replicas == 0
 }
 
 /// Where requests go, as the state says it now.
@@ -298,7 +304,7 @@ pub fn route_table(state: &State) -> RouteTable {
                 let replicas: Vec<ReplicaRoute> = release
                     .runs
                     .iter()
-                    .filter(|run| state.is_ready(**run))
+                    .filter(|run| state.is_replica_ready(**run))
                     .filter_map(|run| replica(state, *run))
                     .collect();
                 // Also while none of its replicas is there: requests then wait for the first.
@@ -310,7 +316,7 @@ pub fn route_table(state: &State) -> RouteTable {
                     version: *version,
                     weight_percent: deployment.weight_percent(*version),
                     canary: release.phase == ReleasePhase::Promoting,
-                    asleep: release.may_sleep() && replicas.is_empty(),
+                    asleep: release.can_scale_to_zero() && replicas.is_empty(),
                     shadow_percent: release.shadow_percent,
                     stateful: release.spec.request.is_stateful,
                     replicas,

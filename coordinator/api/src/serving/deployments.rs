@@ -3,15 +3,15 @@
 
 use super::convert::{approval_view, deployment_view, overrides_from_http, planned_view};
 use crate::server::streaming::JsonLines;
-use crate::server::{ApiError, App, Call, IdempotencyKey, Identity, Owned};
-use crate::tracking::blobs::{address, list_of};
+use crate::server::{ApiError, App, Call, IdempotencyKey, Identity, Ownership};
+use crate::tracking::blobs::{address, encode_file_list};
 use crate::tracking::permissions;
 use axum::Json;
 use axum::extract::{Path, Query};
 use bytes::Bytes;
-use coordinator_admission::releases::scores::{flaw, judged_by};
+use coordinator_admission::releases::scores::{flaw, select_score};
 use coordinator_admission::releases::{
-    DeployRequest, Goal, MODEL_FOLDER, REQUIREMENTS_FILE, least_accuracy,
+    DeployRequest, Goal, MODEL_FOLDER, REQUIREMENTS_FILE, default_threshold,
 };
 use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::{Deployment, unknown_deployment};
@@ -20,11 +20,12 @@ use coordinator_core::state::State as Replicated;
 use coordinator_tracking::{RegisteredModel, TrackedRun};
 use platform_proto::http::{
     ApprovalList, Artifact, ConsentRequest, DeploymentChange, DeploymentList, DeploymentRequest,
-    DeploymentView, FromBooks, TrafficHistory, TrafficMinute,
+    DeploymentView, ReportWithGaps, TrafficHistory, TrafficMinute,
 };
 use platform_spec::tracking::ModelVersion;
 use platform_spec::{
-    INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PIPELINE_TAG, PoolName, Role, STEP_TAG, TenantName,
+    INTEGRITY_LEVEL, MEASURED_MEMORY_LEVEL, ModelName, PIPELINE_TAG, PoolName, Role, STEP_TAG,
+    TenantName,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -39,13 +40,13 @@ const SERVING_REQUIREMENTS: [&str; 4] = [
 ];
 const HOUR_US: u64 = 3_600 * 1_000_000;
 /// A day of minutes for one version.
-const MOST_MINUTES: u32 = 1_440;
+const MAX_TRAFFIC_ROWS: u32 = 1_440;
 /// What [`change`] can do.
 pub const CHANGES: [&str; 6] = ["scale", "shadow", "pause", "resume", "rollback", "stop"];
 /// Views waiting for a slow reader.
-const LINES_IN_FLIGHT: usize = 16;
+const MAX_BUFFERED_LINES: usize = 16;
 
-fn visible<'a>(
+fn visible_deployment<'a>(
     state: &'a Replicated,
     identity: &Identity,
     name: &str,
@@ -58,7 +59,7 @@ fn visible<'a>(
 }
 
 /// Refuses a caller who has not requested each of these releases and does not administer the tenant that serves them.
-fn require_own(
+fn require_release_owner(
     state: &Replicated,
     identity: &Identity,
     deployment: &Deployment,
@@ -69,48 +70,50 @@ fn require_own(
         let Some(release) = releases.get(&version) else {
             return Ok(());
         };
-        let home = release.home(&deployment.tenant);
-        let place = match deployment.production {
+        let home = release.requester_tenant(&deployment.tenant);
+        let suffix = match deployment.production {
             Some(production) if production == version => " in production",
             _ => "",
         };
-        let owned = Owned {
-            name: format!("{} v{version}{place}", deployment.model),
+        let owned = Ownership {
+            name: format!("{} v{version}{suffix}", deployment.model),
             user: &release.by,
             users_tenant: home.as_ref().unwrap_or(&deployment.tenant),
             tenant: &deployment.tenant,
         };
         // A schedule that was taken over goes on replacing what it deployed for its former owner.
         match identity.run() {
-            Some(run) if state.is_of_former_schedule(run, owned.user, owned.users_tenant) => Ok(()),
-            _ => identity.require_own(state, &owned),
+            Some(run) if state.is_former_schedule_owner(run, owned.user, owned.users_tenant) => {
+                Ok(())
+            }
+            _ => identity.require_owner(state, &owned),
         }
     })
 }
 
 /// The releases that change when a version goes into production: those in production or on their way there, and the
 /// staged release of the same version.
-fn replaced(deployment: &Deployment, version: u64) -> Vec<u64> {
+fn replaced_versions(deployment: &Deployment, version: u64) -> Vec<u64> {
     let releases = deployment.releases.iter();
     let changed = releases.filter(|(one, release)| {
-        !release.phase.is_over() && (release.goal == Goal::Production || **one == version)
+        !release.phase.is_ended() && (release.goal == Goal::Production || **one == version)
     });
     changed.map(|(version, _)| *version).collect()
 }
 
 /// The release that a rollback ends: the canary, else the one in production. Without either: the previous one, which it
 /// restores.
-fn rolled_back(deployment: &Deployment) -> Option<u64> {
+fn rollback_target(deployment: &Deployment) -> Option<u64> {
     let mut releases = deployment.releases.iter();
-    let on_trial = releases.find(|(_, release)| release.is_on_trial());
-    let on_trial = on_trial.map(|(version, _)| *version);
-    on_trial.or(deployment.production).or(deployment.previous)
+    let canary = releases.find(|(_, release)| release.is_rolling_out());
+    let canary = canary.map(|(version, _)| *version);
+    canary.or(deployment.production).or(deployment.previous)
 }
 
 fn view(app: &App, identity: &Identity, name: &str) -> Result<DeploymentView, ApiError> {
     let gateway = app.traffic.url();
     app.driver.read(|state| {
-        let deployment = visible(state, identity, name)?;
+        let deployment = visible_deployment(state, identity, name)?;
         Ok(deployment_view(state, deployment, gateway.as_deref()))
     })
 }
@@ -119,12 +122,12 @@ fn view(app: &App, identity: &Identity, name: &str) -> Result<DeploymentView, Ap
 pub async fn list(Call { app, identity }: Call) -> Json<DeploymentList> {
     let gateway = app.traffic.url();
     Json(app.driver.read(|state| {
-        let seen = state
+        let deployments = state
             .deployments()
             .values()
             .filter(|deployment| identity.may_see(&deployment.tenant));
         DeploymentList {
-            deployments: seen
+            deployments: deployments
                 .map(|deployment| deployment_view(state, deployment, gateway.as_deref()))
                 .collect(),
         }
@@ -154,16 +157,16 @@ pub async fn traffic(
     Call { app, identity }: Call,
     Path(model): Path<String>,
     Query(query): Query<TrafficQuery>,
-) -> Result<Json<FromBooks<TrafficHistory>>, ApiError> {
+) -> Result<Json<ReportWithGaps<TrafficHistory>>, ApiError> {
     let model = app.driver.read(|state| {
-        let deployment = visible(state, &identity, &model)?;
+        let deployment = visible_deployment(state, &identity, &model)?;
         Ok::<_, ApiError>(deployment.model.clone())
     })?;
     let until_us = query.until_us.unwrap_or_else(coordinator_driver::now_us);
     let since_us = query.since_us.unwrap_or(until_us.saturating_sub(HOUR_US));
     let rows = app
         .tracking
-        .traffic(&model, since_us, until_us, MOST_MINUTES)
+        .traffic(&model, since_us, until_us, MAX_TRAFFIC_ROWS)
         .await?;
     let minutes = rows.into_iter().map(|row| TrafficMinute {
         version: row.version,
@@ -175,7 +178,7 @@ pub async fn traffic(
         p99_ms: row.p99_us as f64 / 1000.0,
     });
     let minutes = minutes.collect();
-    app.with_missing(since_us, TrafficHistory { minutes }).await
+    app.with_gaps(since_us, TrafficHistory { minutes }).await
 }
 
 /// GET /v1/deployments/{model}/watch. Sends a line after each change.
@@ -184,26 +187,29 @@ pub async fn watch(
     Path(model): Path<String>,
 ) -> Result<JsonLines<DeploymentView>, ApiError> {
     view(&app, &identity, &model)?;
-    Ok(JsonLines::new(LINES_IN_FLIGHT, move |lines| async move {
-        let mut applied = app.driver.watch();
-        let mut last = None;
-        loop {
-            applied.borrow_and_update();
-            let now = view(&app, &identity, &model)?;
-            if last.as_ref() != Some(&now) {
-                if !lines.send_json(&now).await? {
-                    return Ok(());
+    Ok(JsonLines::new(
+        MAX_BUFFERED_LINES,
+        move |lines| async move {
+            let mut applied = app.driver.watch();
+            let mut last = None;
+            loop {
+                applied.borrow_and_update();
+                let now = view(&app, &identity, &model)?;
+                if last.as_ref() != Some(&now) {
+                    if !lines.send_json(&now).await? {
+                        return Ok(());
+                    }
+                    last = Some(now);
                 }
-                last = Some(now);
-            }
-            tokio::select! {
-                changed = applied.changed() => {
-                    changed.map_err(|_| ApiError::unavailable("the coordinator is stopping"))?;
+                tokio::select! {
+                    changed = applied.changed() => {
+                        changed.map_err(|_| ApiError::unavailable("the coordinator is stopping"))?;
+                    }
+                    () = lines.closed() => return Ok(()),
                 }
-                () = lines.closed() => return Ok(()),
             }
-        }
-    }))
+        },
+    ))
 }
 
 /// POST /v1/deployments.
@@ -215,26 +221,33 @@ pub async fn deploy(
     identity.require(Role::Member)?;
     let dry_run = request.dry_run;
     let model = ModelName::new(&request.model)?;
-    let (registered, version) = find(&app, &request.model, request.version).await?;
-    let trained = app.tracking.run(&version.run).await?;
-    let tenant = owner(&app, &identity, &registered, trained.as_ref())?;
-    let files = Files::of(&version);
-    let asked = complete(&app, request, &version, trained.as_ref(), &files)?;
+    let (registered, version) = find_model_version(&app, &request.model, request.version).await?;
+    let training_run = app.tracking.run(&version.run).await?;
+    let tenant = owning_tenant(&app, &identity, &registered, training_run.as_ref())?;
+    let files = ReplicaFiles::new(&version);
+    let deploy_request =
+        build_deploy_request(&app, request, &version, training_run.as_ref(), &files)?;
     app.driver.read(|state| {
         let known = state.deployments().get(&model);
-        let known = known.filter(|known| known.tenant == tenant && asked.goal == Goal::Production);
+        let known =
+            known.filter(|known| known.tenant == tenant && deploy_request.goal == Goal::Production);
         known.map_or(Ok(()), |known| {
-            require_own(state, &identity, known, replaced(known, asked.version))
+            require_release_owner(
+                state,
+                &identity,
+                known,
+                replaced_versions(known, deploy_request.version),
+            )
         })
     })?;
     if dry_run {
         let serving = view(&app, &identity, model.as_str()).ok();
         return app.driver.read(|state| {
-            let admitted = state.admit_release(&asked, &tenant, identity.role)?;
+            let admitted = state.admit_release(&deploy_request, &tenant, identity.role)?;
             let mut release = planned_view(&admitted.spec, identity.user.as_str());
             let mut notes = admitted.warnings;
             let needs = admitted.needs_approval.iter();
-            notes.extend(needs.map(|why| format!("a second person has to agree: {why}")));
+            notes.extend(needs.map(|reason| format!("a second person has to agree: {reason}")));
             release.detail = (!notes.is_empty()).then(|| notes.join("; "));
             Ok(Json(DeploymentView {
                 model: model.to_string(),
@@ -247,18 +260,18 @@ pub async fn deploy(
     }
     files.store(&app).await?;
     let command = Command::Deploy(commands::Deploy {
-        request: Box::new(asked),
+        request: Box::new(deploy_request),
         tenant,
         user: identity.user.clone(),
         role: identity.role,
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     tracing::info!(%model, version = version.version, user = %identity.user, "deployed");
     view(&app, &identity, model.as_str()).map(Json)
 }
 
 /// A registered model and one of its versions: the newest, unless one is named.
-pub async fn find(
+pub async fn find_model_version(
     app: &App,
     name: &str,
     version: Option<u64>,
@@ -267,7 +280,7 @@ pub async fn find(
         let unknown = ApiError::not_found(format!("model {name:?} is not registered")).hint(
             "register it where you train: run.register_model(model, NAME); see what is with: platform models list",
         );
-        return Err(app.not_in_books(unknown).await);
+        return Err(app.with_gap_hint(unknown).await);
     };
     let found = match version {
         None => registered.versions.last(),
@@ -288,18 +301,18 @@ pub async fn find(
 }
 
 /// The tenant that serves a model: the one that has registered it.
-pub fn owner(
+pub fn owning_tenant(
     app: &App,
     identity: &Identity,
     registered: &RegisteredModel,
-    trained: Option<&TrackedRun>,
+    training_run: Option<&TrackedRun>,
 ) -> Result<TenantName, ApiError> {
     let tenant = if registered.tenant.is_empty() {
         let sees = |run: &TrackedRun| {
-            let see = |state: &Replicated| permissions::sees(state, identity, &run.summary);
+            let see = |state: &Replicated| permissions::may_see_run(state, identity, &run.summary);
             app.driver.read(see)
         };
-        if trained.is_some_and(sees) {
+        if training_run.is_some_and(sees) {
             return Ok(identity.tenant.clone());
         }
         "another tenant".to_owned()
@@ -318,12 +331,12 @@ pub fn owner(
 }
 
 /// Completes a client's request with what the server knows of the model.
-fn complete(
+fn build_deploy_request(
     app: &App,
     request: DeploymentRequest,
     version: &ModelVersion,
-    trained: Option<&TrackedRun>,
-    files: &Files,
+    training_run: Option<&TrackedRun>,
+    files: &ReplicaFiles,
 ) -> Result<DeployRequest, ApiError> {
     let overrides = overrides_from_http(request.overrides)?;
     let model = ModelName::new(&request.model)?;
@@ -332,10 +345,10 @@ fn complete(
         let deployment = state.deployments().get(&model);
         let staged = deployment
             .and_then(|deployment| deployment.releases.get(&version.version))
-            .filter(|release| !release.phase.is_over() && overrides == Default::default());
+            .filter(|release| !release.phase.is_ended() && overrides == Default::default());
         let effective = staged.map_or(&overrides, |release| &release.spec.request.overrides);
         let threshold = effective.threshold.clone();
-        let threshold = threshold.unwrap_or_else(|| least_accuracy(&state.policy().serving));
+        let threshold = threshold.unwrap_or_else(|| default_threshold(&state.policy().serving));
         let run = permissions::platform_run(&version.run).and_then(|id| state.runs().get(&id));
         let charged = |run: &Run| (run.spec.source_sha256.clone(), run.spec.tags.clone());
         let mut known = run.map(charged).unwrap_or_default();
@@ -347,17 +360,17 @@ fn complete(
         }
         // Trained outside the platform: copy only the required cost tags from the tracked run.
         let required = state.policy().required_tags.keys();
-        let told = trained.map(|run| &run.summary.tags);
+        let tracked_tags = training_run.map(|run| &run.summary.tags);
         let mut tags: BTreeMap<String, String> = required
-            .filter_map(|key| Some((key.clone(), told?.get(key)?.clone())))
+            .filter_map(|key| Some((key.clone(), tracked_tags?.get(key)?.clone())))
             .collect();
         tags.extend(known.1);
         (known.0, tags, threshold)
     });
-    let score = trained.and_then(|trained| {
-        let metrics = trained.metrics.iter();
+    let score = training_run.and_then(|training_run| {
+        let metrics = training_run.metrics.iter();
         let metrics = metrics.map(|(name, latest)| (name.as_str(), latest.point.value));
-        let mut score = judged_by(&threshold, metrics.clone())?;
+        let mut score = select_score(&threshold, metrics.clone())?;
         score.flaw = flaw(metrics).filter(|_| app.supports(INTEGRITY_LEVEL));
         Some(score)
     });
@@ -380,21 +393,21 @@ fn complete(
         bypass_pipeline: request.bypass_pipeline,
         awaits_measure: !request.bypass_pipeline
             && overrides.memory_mib.is_none()
-            && app.supports(MEASURED_LEVEL),
+            && app.supports(MEASURED_MEMORY_LEVEL),
         overrides,
         reason: request.reason,
     })
 }
 
 /// Files of a replica: the model, and the requirements of its environment.
-struct Files {
+struct ReplicaFiles {
     requirements: Bytes,
     list: Bytes,
     list_sha256: String,
 }
 
-impl Files {
-    fn of(version: &ModelVersion) -> Self {
+impl ReplicaFiles {
+    fn new(version: &ModelVersion) -> Self {
         let requirements = Bytes::from(requirements(&version.manifest));
         let mut files: Vec<Artifact> = version
             .files
@@ -410,7 +423,7 @@ impl Files {
             sha256: address(&requirements),
             size_bytes: requirements.len() as u64,
         });
-        let list = list_of(files);
+        let list = encode_file_list(files);
         Self {
             list_sha256: address(&list),
             requirements,
@@ -427,21 +440,21 @@ impl Files {
 
 /// The requirements file: packages that the manifest of the model names, and those of the model server.
 fn requirements(manifest: &serde_json::Value) -> String {
-    let named = manifest["requirements"].as_array().into_iter().flatten();
-    let mut lines: Vec<&str> = named.filter_map(serde_json::Value::as_str).collect();
-    let known: Vec<String> = lines.iter().map(|line| package(line)).collect();
+    let declared = manifest["requirements"].as_array().into_iter().flatten();
+    let mut lines: Vec<&str> = declared.filter_map(serde_json::Value::as_str).collect();
+    let known: Vec<String> = lines.iter().map(|line| package_name(line)).collect();
     // For packages that the model names, keep the version with which it was trained.
     lines.extend(
         SERVING_REQUIREMENTS
             .iter()
-            .filter(|line| !known.contains(&package(line))),
+            .filter(|line| !known.contains(&package_name(line))),
     );
     lines.sort_unstable();
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
 /// Name of the package in a line of a requirements file, normalised as PEP 503 says.
-fn package(line: &str) -> String {
+fn package_name(line: &str) -> String {
     let is_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     let name = line.trim().split(|letter| !is_name(letter)).next();
     name.unwrap_or_default()
@@ -452,26 +465,27 @@ fn package(line: &str) -> String {
 /// POST /v1/deployments/{model}/{change}.
 pub async fn change(
     Call { app, identity }: Call,
-    Path((name, what)): Path<(String, String)>,
+    Path((name, action)): Path<(String, String)>,
     key: IdempotencyKey,
     Json(request): Json<DeploymentChange>,
 ) -> Result<Json<DeploymentView>, ApiError> {
     identity.require(Role::Member)?;
     let (model, served) = app.driver.read(|state| {
-        let deployment = visible(state, &identity, &name)?;
+        let deployment = visible_deployment(state, &identity, &name)?;
         let newest = deployment
             .releases
             .iter()
             .rev()
-            .find(|(_, release)| !release.phase.is_over())
+            .find(|(_, release)| !release.phase.is_ended())
             .map(|(version, _)| *version);
         Ok::<_, ApiError>((deployment.model.clone(), deployment.production.or(newest)))
     })?;
     let version = request.version.or(served);
-    let one = || version.ok_or_else(|| ApiError::from(unknown_deployment(model.as_str())));
-    let command = match what.as_str() {
+    let require_version =
+        || version.ok_or_else(|| ApiError::from(unknown_deployment(model.as_str())));
+    let command = match action.as_str() {
         "scale" => Command::Scale(commands::Scale {
-            version: one()?,
+            version: require_version()?,
             replicas: request.replicas.ok_or_else(|| {
                 ApiError::invalid("how many replicas is not said").allowed("replicas: 1 or more")
             })?,
@@ -488,17 +502,20 @@ pub async fn change(
         }),
         "pause" | "resume" => {
             // The release that is being rolled out, not the one in production.
-            let on_trial = app.driver.read(|state| {
+            let canary = app.driver.read(|state| {
                 let releases = &state.deployments().get(&model)?.releases;
-                let mut moving = releases.iter().rev().filter(|(_, release)| {
-                    !release.phase.is_over()
+                let mut rolling_out = releases.iter().rev().filter(|(_, release)| {
+                    !release.phase.is_ended()
                         && release.phase != coordinator_core::deployments::ReleasePhase::Serving
                 });
-                moving.next().map(|(version, _)| *version)
+                rolling_out.next().map(|(version, _)| *version)
             });
             Command::Pause(commands::Pause {
-                version: request.version.or(on_trial).map_or_else(one, Ok)?,
-                is_paused: what == "pause",
+                version: request
+                    .version
+                    .or(canary)
+                    .map_or_else(require_version, Ok)?,
+                is_paused: action == "pause",
                 model,
             })
         }
@@ -519,9 +536,9 @@ pub async fn change(
         }
     };
     app.driver.read(|state| {
-        let deployment = visible(state, &identity, &name)?;
+        let deployment = visible_deployment(state, &identity, &name)?;
         let releases = deployment.releases.iter();
-        let served = releases.filter(|(_, release)| !release.phase.is_over());
+        let served = releases.filter(|(_, release)| !release.phase.is_ended());
         let changed: Vec<u64> = match &command {
             Command::Scale(commands::Scale { version, .. })
             | Command::Shadow(commands::Shadow { version, .. })
@@ -530,13 +547,13 @@ pub async fn change(
                 version: Some(version),
                 ..
             }) => vec![*version],
-            Command::RollBack(_) => rolled_back(deployment).into_iter().collect(),
+            Command::RollBack(_) => rollback_target(deployment).into_iter().collect(),
             _ => served.map(|(version, _)| *version).collect(),
         };
-        require_own(state, &identity, deployment, changed)
+        require_release_owner(state, &identity, deployment, changed)
     })?;
     if !request.dry_run {
-        app.propose(&identity, key.checked()?, command).await?;
+        app.propose(&identity, key.validate()?, command).await?;
     }
     view(&app, &identity, &name).map(Json)
 }
@@ -544,30 +561,31 @@ pub async fn change(
 /// GET /v1/approvals. Open requests first, then the newest.
 pub async fn approvals(Call { app, identity }: Call) -> Json<ApprovalList> {
     let mut approvals: Vec<_> = app.driver.read(|state| {
-        let seen = state
+        let deployments = state
             .deployments()
             .values()
             .filter(|deployment| identity.may_see(&deployment.tenant));
-        seen.flat_map(|deployment| {
-            deployment.releases.iter().filter_map(|(version, release)| {
-                let approval = release.approval.as_ref()?;
-                Some(approval_view(
-                    state,
-                    &deployment.model,
-                    *version,
-                    release,
-                    approval,
-                ))
+        deployments
+            .flat_map(|deployment| {
+                deployment.releases.iter().filter_map(|(version, release)| {
+                    let approval = release.approval.as_ref()?;
+                    Some(approval_view(
+                        state,
+                        &deployment.model,
+                        *version,
+                        release,
+                        approval,
+                    ))
+                })
             })
-        })
-        .collect()
+            .collect()
     });
     approvals.sort_by_key(|one| (one.state != "awaited", std::cmp::Reverse(one.expires_us)));
     Json(ApprovalList { approvals })
 }
 
 /// POST /v1/approvals/{model}/{version}.
-pub async fn consent(
+pub async fn decide_approval(
     Call { app, identity }: Call,
     Path((name, version)): Path<(String, u64)>,
     key: IdempotencyKey,
@@ -575,7 +593,7 @@ pub async fn consent(
 ) -> Result<Json<DeploymentView>, ApiError> {
     identity.require(Role::TenantAdmin)?;
     let model = app.driver.read(|state| {
-        visible(state, &identity, &name).map(|deployment| deployment.model.clone())
+        visible_deployment(state, &identity, &name).map(|deployment| deployment.model.clone())
     })?;
     let command = Command::Consent(commands::Consent {
         model,
@@ -586,7 +604,7 @@ pub async fn consent(
         user: identity.user.clone(),
         token: identity.token.clone(),
     });
-    app.propose(&identity, key.checked()?, command).await?;
+    app.propose(&identity, key.validate()?, command).await?;
     view(&app, &identity, &name).map(Json)
 }
 
@@ -595,7 +613,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_model_names_keeps_its_version_and_the_rest_is_added() {
+    fn requirements_keep_model_pins_and_add_server_dependencies() {
         let manifest = serde_json::json!({
             "requirements": ["numpy==2.1.0; python_version >= \"3.11\"", "Prometheus_Client", "scikit-learn==1.6.0"]
         });

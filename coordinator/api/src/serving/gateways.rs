@@ -27,7 +27,7 @@ pub async fn routes(
 ) -> Result<Json<RouteTable>, ApiError> {
     identity.require(Role::Gateway)?;
     let mut applied = app.driver.watch();
-    let news = async {
+    let changed = async {
         loop {
             applied.borrow_and_update();
             let index = app.driver.read(|state| state.routes_index());
@@ -37,7 +37,7 @@ pub async fn routes(
             }
         }
     };
-    let _ = tokio::time::timeout(Duration::from_millis(ROUTES_WAIT_MS), news).await;
+    let _ = tokio::time::timeout(Duration::from_millis(ROUTES_WAIT_MS), changed).await;
     Ok(Json(app.driver.read(route_table)))
 }
 
@@ -79,7 +79,7 @@ pub async fn replica_end(
     let end = waited.unwrap_or(Ok(None))?;
     let crash = end.filter(|end| end.kind.is_crash());
     Ok(Json(ReplicaEnd {
-        crash: crash.map(|end| end.words()),
+        crash: crash.map(|end| end.describe()),
     }))
 }
 
@@ -89,6 +89,6 @@ pub async fn traffic(
     Json(report): Json<TrafficReport>,
 ) -> Result<(), ApiError> {
     identity.require(Role::Gateway)?;
-    app.traffic.hear(report);
+    app.traffic.record(report);
     Ok(())
 }

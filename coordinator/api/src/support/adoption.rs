@@ -1,12 +1,12 @@
 //! Adoption: GPU time of runs, compared with GPU time of other processes.
 
 use crate::costs::off_platform::HOUR_US;
-use crate::costs::report::{held, whole_gpu_us, window};
+use crate::costs::report::{load_costs, milli_to_gpu_us, window};
 use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::extract::Query;
 use coordinator_tracking::{CostBy, CostReport};
-use platform_proto::http::{AdoptionReport, FromBooks, OffPlatformTotal};
+use platform_proto::http::{AdoptionReport, OffPlatformTotal, ReportWithGaps};
 use platform_spec::Role;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -25,42 +25,42 @@ pub struct AdoptionQuery {
 pub async fn adoption(
     Call { app, identity }: Call,
     Query(query): Query<AdoptionQuery>,
-) -> Result<Json<FromBooks<AdoptionReport>>, ApiError> {
+) -> Result<Json<ReportWithGaps<AdoptionReport>>, ApiError> {
     // The report names users of every tenant.
     identity.require(Role::PlatformAdmin)?;
     let now_us = coordinator_driver::now_us();
     let (since_us, until_us) = window(query.since_us, query.until_us)?;
-    let since_us = hour(since_us);
+    let since_us = floor_to_hour(since_us);
     let until_us = until_us.min(now_us).next_multiple_of(HOUR_US).min(now_us);
-    let earlier_us = hour(since_us.saturating_sub(until_us.saturating_sub(since_us)));
-    let (runs, beside) = used(&app, since_us, until_us).await?;
-    let (earlier_runs, earlier_beside) = used(&app, earlier_us, since_us).await?;
+    let earlier_us = floor_to_hour(since_us.saturating_sub(until_us.saturating_sub(since_us)));
+    let (runs, off_platform) = gpu_usage(&app, since_us, until_us).await?;
+    let (earlier_runs, earlier_off_platform) = gpu_usage(&app, earlier_us, since_us).await?;
     let total = runs.total();
     let report = AdoptionReport {
         since_us,
         until_us,
         runs: total.runs,
         users: runs.rows().len() as u64,
-        gpu_us: whole_gpu_us(total.gpu_milli_us),
-        off_platform_gpu_us: beside.iter().map(|total| total.gpu_us).sum(),
-        earlier_gpu_us: whole_gpu_us(earlier_runs.total().gpu_milli_us),
-        earlier_off_platform_gpu_us: earlier_beside.iter().map(|total| total.gpu_us).sum(),
-        off_platform: beside,
+        gpu_us: milli_to_gpu_us(total.gpu_milli_us),
+        off_platform_gpu_us: off_platform.iter().map(|total| total.gpu_us).sum(),
+        earlier_gpu_us: milli_to_gpu_us(earlier_runs.total().gpu_milli_us),
+        earlier_off_platform_gpu_us: earlier_off_platform.iter().map(|total| total.gpu_us).sum(),
+        off_platform: off_platform,
         simulated: runs.simulated(),
     };
-    app.with_missing(earlier_us, report).await
+    app.with_gaps(earlier_us, report).await
 }
 
-fn hour(us: u64) -> u64 {
+fn floor_to_hour(us: u64) -> u64 {
     us - us % HOUR_US
 }
 
 /// GPU time of runs and of other processes.
-async fn used(
+async fn gpu_usage(
     app: &App,
     since_us: u64,
     until_us: u64,
 ) -> Result<(CostReport, Vec<OffPlatformTotal>), ApiError> {
-    let (runs, _) = held(app, CostBy::User, (since_us, until_us), None).await?;
+    let (runs, _) = load_costs(app, CostBy::User, (since_us, until_us), None).await?;
     Ok((runs, app.tracking.off_platform(since_us, until_us).await?))
 }

@@ -7,9 +7,9 @@ use coordinator_core::commands::{Command, Notify};
 use coordinator_core::notifications::{Audience, Topic};
 use coordinator_core::state::{Event, State};
 use coordinator_reports::adoption::{
-    CostAvoided, Period, PeriodError, PeriodReport, facts_since_us, markdown,
+    CostAvoided, Period, PeriodError, PeriodReport, input_since_us, markdown,
 };
-use coordinator_services::support::adoption::{Gathering, saved_by_sharing};
+use coordinator_services::support::adoption::{FactCollector, saved_by_sharing};
 use coordinator_services::support::friction;
 use coordinator_services::time_zone;
 use platform_spec::{HOUR_US, LEADER, PEOPLE_LEVEL, Role};
@@ -18,8 +18,8 @@ use serde::Deserialize;
 use std::time::Duration;
 
 /// The report is posted this long after the week's end: on Monday morning, when the last hours of use have arrived.
-const POSTED_AFTER_US: u64 = 8 * HOUR_US;
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POST_DELAY_US: u64 = 8 * HOUR_US;
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Period and content of the report.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -48,7 +48,7 @@ pub async fn report(
 ) -> Result<Json<PeriodReport>, ApiError> {
     let (zone, now_us) = app
         .driver
-        .read(|state| (time_zone::zone(state), present_us(state)));
+        .read(|state| (time_zone::zone(state), current_time_us(state)));
     let period = match (&query.week, &query.quarter) {
         (Some(_), Some(_)) => {
             return Err(
@@ -82,7 +82,7 @@ pub async fn report(
 }
 
 /// The time of the log is ahead of a clock that was set back.
-pub(crate) fn present_us(state: &State) -> u64 {
+pub(crate) fn current_time_us(state: &State) -> u64 {
     coordinator_driver::now_us().max(state.time_us())
 }
 
@@ -92,10 +92,10 @@ async fn compute(
     now_us: u64,
     with_names: bool,
 ) -> Result<PeriodReport, ApiError> {
-    let since_us = facts_since_us(period);
+    let since_us = input_since_us(period);
     let gathering = app
         .driver
-        .read(|state| Gathering::from_state(state, period, now_us));
+        .read(|state| FactCollector::from_state(state, period, now_us));
     let facts = gathering.with_store(&app.tracking).await?;
     let counted = period.clone();
     let counting =
@@ -103,7 +103,7 @@ async fn compute(
     let mut report = counting
         .await
         .map_err(|error| ApiError::internal(error.to_string()))?;
-    report.incomplete = app.with_missing(since_us, ()).await?.missing.is_some();
+    report.incomplete = app.with_gaps(since_us, ()).await?.missing.is_some();
     let people = report
         .follow_up
         .iter_mut()
@@ -111,8 +111,8 @@ async fn compute(
     let people: Vec<_> = people.flatten().collect();
     for person in people {
         for (_, event) in friction::events(&app.tracking, Some(&person.user)).await? {
-            let what = format!("{}: {}", event.command, event.cause.words());
-            person.tried(event.at_us, &what, period);
+            let description = format!("{}: {}", event.command, event.cause.words());
+            person.record_action(event.at_us, &description, period);
         }
     }
     Ok(report)
@@ -122,12 +122,12 @@ async fn compute(
 pub async fn post_weekly(app: App) {
     let mut posted = None;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        if app.driver.watch_led_term().borrow().is_none() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if app.driver.watch_leader_term().borrow().is_none() {
             continue;
         }
         let now_us = coordinator_driver::now_us();
-        let due = app.driver.read(|state| due(state, now_us));
+        let due = app.driver.read(|state| due_week(state, now_us));
         let Some(week) = due.filter(|week| Some(week.label()) != posted) else {
             continue;
         };
@@ -144,9 +144,9 @@ pub async fn post_weekly(app: App) {
 }
 
 /// The latest week whose report may be posted.
-fn due(state: &State, now_us: u64) -> Option<Period> {
+fn due_week(state: &State, now_us: u64) -> Option<Period> {
     let zone = time_zone::zone(state);
-    let week = Period::week_at(now_us.saturating_sub(POSTED_AFTER_US), &zone).previous();
+    let week = Period::week_at(now_us.saturating_sub(POST_DELAY_US), &zone).previous();
     let end_us = week.range().end;
     let was_installed = state
         .tokens()
@@ -156,7 +156,7 @@ fn due(state: &State, now_us: u64) -> Option<Period> {
     let is_exported = state
         .outbox()
         .front()
-        .is_none_or(|record| record.at_us >= end_us + POSTED_AFTER_US);
+        .is_none_or(|record| record.at_us >= end_us + POST_DELAY_US);
     (was_installed && is_exported && state.cluster().supports(PEOPLE_LEVEL)).then_some(week)
 }
 
@@ -172,7 +172,7 @@ async fn post(app: &App, week: &Period, now_us: u64) -> Result<(), ApiError> {
     });
     let applied = app.driver.propose(LEADER, None, command).await?;
     match applied.events.first() {
-        Some(Event::Rejected { refusal }) => Err(refusal.clone().into()),
+        Some(Event::Rejected { refusal: rejection }) => Err(rejection.clone().into()),
         _ => Ok(()),
     }
 }
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_week_is_due_on_monday_morning_once_its_records_are_exported() {
+    fn report_is_due_monday_morning_after_records_are_exported() {
         let installed_us = us("2026-12-16T12:00Z");
         let entry = |command| Entry {
             stamp_us: installed_us,
@@ -211,7 +211,7 @@ mod tests {
         let hash = "0".repeat(64);
         let mut state = State::default();
         state.apply(1, &entry(Command::CreateToken(CreateToken { hash, token })));
-        let due_at = |state: &State, time| due(state, us(time)).map(|week| week.label());
+        let due_at = |state: &State, time| due_week(state, us(time)).map(|week| week.label());
         assert_eq!(
             due_at(&state, "2026-12-21T08:00Z"),
             None,

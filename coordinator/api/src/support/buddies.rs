@@ -19,7 +19,7 @@ pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {
             .buddies
             .iter()
             .filter(|pair| sees(&pair.user) || sees(&pair.buddy));
-        let waiting = newcomers::waiting(support, &people, now_us).into_iter();
+        let waiting = newcomers::without_buddy(support, &people, now_us).into_iter();
         BuddyList {
             buddies: pairs.cloned().collect(),
             volunteers: support
@@ -37,7 +37,7 @@ pub async fn list(Call { app, identity }: Call) -> Json<BuddyList> {
 }
 
 /// A user who has access. A misspelt buddy would never be told anything.
-fn known(call: &Call, name: &str) -> Result<UserName, ApiError> {
+fn existing_user(call: &Call, name: &str) -> Result<UserName, ApiError> {
     let user = UserName::new(name)?;
     match call
         .app
@@ -56,12 +56,15 @@ fn known(call: &Call, name: &str) -> Result<UserName, ApiError> {
 pub async fn set(
     call: Call,
     Path(user): Path<String>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     Json(request): Json<BuddyRequest>,
 ) -> Result<Json<BuddyList>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
-    let change = ChangeSupport::SetBuddy(known(&call, &user)?, known(&call, &request.buddy)?);
-    call.change_support(&once, change).await?;
+    let change = ChangeSupport::SetBuddy(
+        existing_user(&call, &user)?,
+        existing_user(&call, &request.buddy)?,
+    );
+    call.change_support(&idempotency_key, change).await?;
     Ok(list(call).await)
 }
 
@@ -69,11 +72,14 @@ pub async fn set(
 pub async fn volunteer(
     call: Call,
     Path(user): Path<String>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
 ) -> Result<Json<BuddyList>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
-    call.change_support(&once, ChangeSupport::Volunteer(known(&call, &user)?))
-        .await?;
+    call.change_support(
+        &idempotency_key,
+        ChangeSupport::Volunteer(existing_user(&call, &user)?),
+    )
+    .await?;
     Ok(list(call).await)
 }
 
@@ -81,10 +87,13 @@ pub async fn volunteer(
 pub async fn withdraw(
     call: Call,
     Path(user): Path<String>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
 ) -> Result<Json<BuddyList>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
-    call.change_support(&once, ChangeSupport::Withdraw(UserName::new(&user)?))
-        .await?;
+    call.change_support(
+        &idempotency_key,
+        ChangeSupport::Withdraw(UserName::new(&user)?),
+    )
+    .await?;
     Ok(list(call).await)
 }

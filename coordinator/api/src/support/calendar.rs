@@ -1,26 +1,26 @@
 //! The platform team's calendar, and the notice of its next event.
 
-use super::changes::checked_text;
+use super::changes::validate_text;
 use crate::server::{ApiError, Call, IdempotencyKey};
 use axum::Json;
 use axum::extract::Path;
 use coordinator_core::commands::ChangeSupport;
 use coordinator_services::support::calendar::{self, WEEK_US};
-use coordinator_tracking::{Edits, Which};
+use coordinator_tracking::{Edits, Selector};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use platform_proto::http::{CalendarList, CalendarNotice, CalendarView, NoticeRequest};
 use platform_spec::{CalendarEntry, Role, user_actor};
 use serde::{Deserialize, Serialize};
 
-const LONGEST_TEXT: usize = 200;
+const MAX_TEXT_CHARS: usize = 200;
 const DURATIONS_MS: std::ops::RangeInclusive<u64> = 60_000..=31 * 86_400_000;
 /// Kind of the documents that hold [`Shown`].
-const SHOWN: &str = "calendar-notice";
+const NOTICE_KIND: &str = "calendar-notice";
 
 /// The last notice that a user got in one place.
 #[derive(Serialize, Deserialize)]
-struct Shown {
+struct LastNotice {
     event: u64,
     at_us: u64,
 }
@@ -31,7 +31,7 @@ fn view(id: u64, entry: &CalendarEntry, zone: &TimeZone) -> CalendarView {
         id,
         entry: entry.clone(),
         next_us,
-        next: next_us.map(|at_us| calendar::in_words(at_us, zone)),
+        next: next_us.map(|at_us| calendar::format_local_time(at_us, zone)),
     }
 }
 
@@ -58,11 +58,11 @@ pub async fn list(call: Call) -> Json<CalendarList> {
 }
 
 /// The entry with its texts trimmed and its dates in one spelling.
-fn checked(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarEntry, ApiError> {
-    entry.title = checked_text("title", &entry.title, LONGEST_TEXT, false)?;
+fn validate_entry(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarEntry, ApiError> {
+    entry.title = validate_text("title", &entry.title, MAX_TEXT_CHARS, false)?;
     entry.place = entry
         .place
-        .map(|place| checked_text("place", &place, LONGEST_TEXT, false))
+        .map(|place| validate_text("place", &place, MAX_TEXT_CHARS, false))
         .transpose()?;
     if !DURATIONS_MS.contains(&entry.duration_ms) {
         return Err(ApiError::invalid(format!(
@@ -108,14 +108,17 @@ fn checked(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarEntry, A
 /// POST /v1/calendar.
 pub async fn add(
     call: Call,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     Json(entry): Json<CalendarEntry>,
 ) -> Result<Json<CalendarView>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
     let zone = call.app.driver.read(coordinator_services::time_zone::zone);
-    let entry = checked(entry, &zone)?;
+    let entry = validate_entry(entry, &zone)?;
     let id = call
-        .change_support(&once, ChangeSupport::AddEntry(Box::new(entry.clone())))
+        .change_support(
+            &idempotency_key,
+            ChangeSupport::AddEntry(Box::new(entry.clone())),
+        )
         .await?;
     Ok(Json(view(id, &entry, &zone)))
 }
@@ -124,10 +127,10 @@ pub async fn add(
 pub async fn remove(
     call: Call,
     Path(id): Path<u64>,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
 ) -> Result<Json<CalendarList>, ApiError> {
     call.identity.require(Role::PlatformAdmin)?;
-    call.change_support(&once, ChangeSupport::RemoveEntry(id))
+    call.change_support(&idempotency_key, ChangeSupport::RemoveEntry(id))
         .await?;
     Ok(list(call).await)
 }
@@ -138,42 +141,43 @@ pub async fn notice(
     Json(request): Json<NoticeRequest>,
 ) -> Result<Json<CalendarNotice>, ApiError> {
     let events = events(&call);
-    let coming: Vec<(u64, u64)> = events
+    let upcoming: Vec<(u64, u64)> = events
         .iter()
         .filter_map(|event| Some((event.id, event.next_us?)))
         .collect();
-    if coming.is_empty() {
+    if upcoming.is_empty() {
         return Ok(Json(CalendarNotice { event: None }));
     }
     let user = user_actor(&call.identity.user, &call.identity.tenant);
     let key = format!("{user}/{:?}", request.place);
     let (id, now_us) = (key.clone(), coordinator_driver::now_us());
     // In one transaction, so that of two runs that end together only one shows it.
-    let chosen = call
-        .app
-        .tracking
-        .change_documents(SHOWN, Which::One(&key), move |found, _| {
-            let last: Option<Shown> = found.first().map(|document| document.read()).transpose()?;
-            let is_due = last
-                .as_ref()
-                .is_none_or(|last| last.at_us + WEEK_US <= now_us);
-            match calendar::announced(&coming, last.map(|last| last.event), now_us)
-                .filter(|_| is_due)
-            {
-                Some(event) => Ok((
-                    Edits::default().put(
-                        id,
-                        user,
-                        &Shown {
-                            event,
-                            at_us: now_us,
-                        },
-                    )?,
-                    Some(event),
-                )),
-                None => Ok((Edits::default(), None)),
-            }
-        });
+    let chosen =
+        call.app
+            .tracking
+            .update_documents(NOTICE_KIND, Selector::Id(&key), move |found, _| {
+                let last: Option<LastNotice> =
+                    found.first().map(|document| document.read()).transpose()?;
+                let is_due = last
+                    .as_ref()
+                    .is_none_or(|last| last.at_us + WEEK_US <= now_us);
+                match calendar::event_to_announce(&upcoming, last.map(|last| last.event), now_us)
+                    .filter(|_| is_due)
+                {
+                    Some(event) => Ok((
+                        Edits::default().put(
+                            id,
+                            user,
+                            &LastNotice {
+                                event,
+                                at_us: now_us,
+                            },
+                        )?,
+                        Some(event),
+                    )),
+                    None => Ok((Edits::default(), None)),
+                }
+            });
     let chosen = chosen.await?;
     Ok(Json(CalendarNotice {
         event: events.into_iter().find(|event| Some(event.id) == chosen),

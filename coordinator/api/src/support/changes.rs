@@ -8,14 +8,14 @@ impl Call {
     /// Proposes a change. Returns the number of its request or calendar entry, if it has one.
     pub(super) async fn change_support(
         &self,
-        once: &IdempotencyKey,
+        idempotency_key: &IdempotencyKey,
         change: ChangeSupport,
     ) -> Result<u64, ApiError> {
         let events = self
             .app
             .propose(
                 &self.identity,
-                once.checked()?,
+                idempotency_key.validate()?,
                 Command::ChangeSupport(change),
             )
             .await?;
@@ -28,31 +28,31 @@ impl Call {
 }
 
 /// A user's text without the blanks around it. Only a text of several `lines` may hold line breaks and tabs.
-pub(crate) fn checked_text(
-    what: &str,
+pub(crate) fn validate_text(
+    field: &str,
     text: &str,
-    longest: usize,
-    lines: bool,
+    max_chars: usize,
+    multiline: bool,
 ) -> Result<String, ApiError> {
     let text = text.trim();
     let length = text.chars().count();
-    if !(1..=longest).contains(&length) {
+    if !(1..=max_chars).contains(&length) {
         return Err(
-            ApiError::invalid(format!("the {what} has {length} characters"))
-                .allowed(format!("1 to {longest}")),
+            ApiError::invalid(format!("the {field} has {length} characters"))
+                .allowed(format!("1 to {max_chars}")),
         );
     }
     if text
         .chars()
-        .any(|letter| letter.is_control() && !(lines && letter.is_whitespace()))
+        .any(|letter| letter.is_control() && !(multiline && letter.is_whitespace()))
     {
-        let allowed = if lines {
+        let allowed = if multiline {
             "plain text"
         } else {
             "one line of plain text"
         };
         return Err(
-            ApiError::invalid(format!("the {what} holds control characters")).allowed(allowed),
+            ApiError::invalid(format!("the {field} holds control characters")).allowed(allowed),
         );
     }
     Ok(text.to_owned())

@@ -9,33 +9,33 @@ use axum::middleware::Next;
 use axum::response::Response;
 use coordinator_core::commands::{ChangeSupport, Command};
 use coordinator_reports::friction::{
-    FrictionBatch, FrictionCause, FrictionEvent, FrictionReport, MOST_PER_USER, NextStep, clusters,
-    firsts,
+    FrictionBatch, FrictionCause, FrictionEvent, FrictionReport, MAX_EVENTS_PER_USER, NextStep,
+    clusters, first_occurrences,
 };
 use coordinator_services::support::calendar::WEEK_US;
 use coordinator_services::support::friction;
 use coordinator_tracking::AuditFilter;
-use platform_proto::http::{FrictionCounting, FromBooks};
+use platform_proto::http::{FrictionCounting, ReportWithGaps};
 use platform_spec::{Role, user_actor};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Audit entries that are read to find one that the user made, and not a pipeline of theirs.
-const ENTRIES_LOOKED_AT: u32 = 20;
+const MAX_SCANNED_ENTRIES: u32 = 20;
 
 /// POST /v1/friction.
 pub async fn add(
     Call { app, identity }: Call,
     Json(FrictionBatch { mut events }): Json<FrictionBatch>,
 ) -> Result<Json<FrictionCounting>, ApiError> {
-    if events.len() > MOST_PER_USER {
+    if events.len() > MAX_EVENTS_PER_USER {
         return Err(
             ApiError::invalid(format!("{} events are too many", events.len()))
-                .allowed(format!("up to {MOST_PER_USER}")),
+                .allowed(format!("up to {MAX_EVENTS_PER_USER}")),
         );
     }
-    if !events.iter().all(FrictionEvent::names_a_command) {
+    if !events.iter().all(FrictionEvent::has_valid_command) {
         return Err(
             ApiError::invalid("the command of an event is not the name of a command")
                 .allowed("a name without arguments, such as: platform runs list"),
@@ -75,7 +75,7 @@ impl App {
 
 /// Middleware that counts the refusals of people's other clients: the console, the SDK and scripts. The command line
 /// reports its own, because only it knows the command, and which errors it has handled itself.
-pub async fn count_refusals(State(app): State<App>, request: Request, next: Next) -> Response {
+pub async fn count_rejections(State(app): State<App>, request: Request, next: Next) -> Response {
     let agent = request.headers().get(header::USER_AGENT);
     let is_command_line = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"platform/"));
     let identity = request.extensions().get::<Identity>();
@@ -101,7 +101,7 @@ pub async fn count_refusals(State(app): State<App>, request: Request, next: Next
         && !is_probe
     {
         let command = format!("{method} {}", route.as_str());
-        if app.refusals.is_news(
+        if app.recent_rejections.should_record(
             &identity.actor(),
             &format!("{command} {cause:?}"),
             coordinator_driver::now_us(),
@@ -126,7 +126,7 @@ pub struct FrictionQuery {
 pub async fn report(
     Call { app, identity }: Call,
     Query(query): Query<FrictionQuery>,
-) -> Result<Json<FromBooks<FrictionReport>>, ApiError> {
+) -> Result<Json<ReportWithGaps<FrictionReport>>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let (zone, counting) = app.driver.read(|state| {
         (
@@ -143,7 +143,7 @@ pub async fn report(
     events.retain(|(_, event)| (since_us..until_us).contains(&event.at_us));
     let actors = actors(&app);
     let mut next = BTreeMap::new();
-    for ((cause, user), at_us) in firsts(&events) {
+    for ((cause, user), at_us) in first_occurrences(&events) {
         if let Some(actors) = actors.get(user)
             && let Some(step) = next_step(&app, actors, cause, at_us).await?
         {
@@ -156,7 +156,7 @@ pub async fn report(
         counting,
         clusters: clusters(&events, &next),
     };
-    app.with_missing(since_us, report).await
+    app.with_gaps(since_us, report).await
 }
 
 /// The names of each user in the audit log.
@@ -194,7 +194,7 @@ async fn next_step(
         until_us: Some(at_us + WEEK_US),
         ..AuditFilter::default()
     };
-    let entries = app.tracking.audit(&filter, ENTRIES_LOOKED_AT).await?;
+    let entries = app.tracking.audit(&filter, MAX_SCANNED_ENTRIES).await?;
     let is_step = |action: &str| {
         let is_the_event = cause == FrictionCause::AskedTeam && action == "help.ask";
         !is_the_event && !action.starts_with("pipeline.")
@@ -207,15 +207,15 @@ async fn next_step(
 }
 
 /// PUT /v1/friction/counting.
-pub async fn switch(
+pub async fn set_enabled(
     Call { app, identity }: Call,
-    once: IdempotencyKey,
+    idempotency_key: IdempotencyKey,
     Json(counting): Json<FrictionCounting>,
 ) -> Result<Json<FrictionCounting>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     app.propose(
         &identity,
-        once.checked()?,
+        idempotency_key.validate()?,
         Command::ChangeSupport(ChangeSupport::Count(counting.on)),
     )
     .await?;

@@ -1,6 +1,6 @@
 //! Requests for help: a question to the platform team, with a copy of what the user could see of their run.
 
-use super::changes::checked_text;
+use super::changes::validate_text;
 use crate::runs::{handlers, logs};
 use crate::server::{ApiError, Call, IdempotencyKey, Identity, params};
 use axum::Json;
@@ -11,17 +11,17 @@ use coordinator_core::notifications::{Audience, Topic};
 use coordinator_reports::friction::FrictionCause;
 use coordinator_services::support::help_requests;
 use platform_proto::http::{AskRequest, CloseRequest, HelpClosed, HelpList, HelpRun, HelpView};
-use platform_spec::{LEADER, Role, RunId, ServingPart, TenantName, UserName};
+use platform_spec::{LEADER, Role, RunId, ServingRole, TenantName, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;
 
-const LONGEST_TEXT: usize = 2_000;
-const MOST_OPEN: usize = 10;
+const MAX_TEXT_CHARS: usize = 2_000;
+const MAX_OPEN_REQUESTS: usize = 10;
 const LOG_BYTES: usize = 8 * 1024;
 const LOG_LINES: usize = 50;
 /// A request is opened without its log if that takes longer: its node may be what is wrong.
-const LOG_WITHIN: Duration = Duration::from_secs(10);
+const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn is_own(identity: &Identity, request: &HelpView) -> bool {
     identity.user.as_str() == request.user && identity.tenant.as_str() == request.tenant
@@ -32,7 +32,7 @@ fn may_see(identity: &Identity, request: &HelpView) -> bool {
 }
 
 impl Call {
-    fn again(&self) -> Self {
+    fn duplicate(&self) -> Self {
         Self {
             app: self.app.clone(),
             identity: self.identity.clone(),
@@ -47,9 +47,9 @@ impl Call {
                 let is_replica = run
                     .spec
                     .serving
-                    .is_some_and(|serving| serving.part == ServingPart::Replica);
+                    .is_some_and(|serving| serving.part == ServingRole::Replica);
                 !is_replica
-                    && self.identity.owns(&run.user, run.users_tenant())
+                    && self.identity.owns(&run.user, run.submitter_tenant())
                     && self.identity.may_see(&run.tenant)
             });
             last.map(|run| run.id)
@@ -57,18 +57,20 @@ impl Call {
     }
 
     /// Reads a run through the ordinary handlers, and so with the caller's own rights.
-    async fn copy_of(&self, id: RunId) -> Result<HelpRun, ApiError> {
+    async fn snapshot_run(&self, id: RunId) -> Result<HelpRun, ApiError> {
         let name = self.app.driver.read(|state| {
-            handlers::visible(state, &self.identity, id).map(|run| run.spec.name.clone())
+            handlers::visible_run(state, &self.identity, id).map(|run| run.spec.name.clone())
         })?;
-        let Json(explanation) = handlers::explain(self.again(), Path(id.to_string())).await?;
+        let Json(explanation) = handlers::explain(self.duplicate(), Path(id.to_string())).await?;
         let (log, log_error) =
-            match tokio::time::timeout(LOG_WITHIN, logs::end(self.again(), id, LOG_BYTES)).await {
+            match tokio::time::timeout(LOG_TIMEOUT, logs::tail(self.duplicate(), id, LOG_BYTES))
+                .await
+            {
                 Ok(Ok(bytes)) => (last_lines(&bytes), None),
                 Ok(Err(error)) => (String::new(), Some(error.body.message)),
                 Err(_) => (
                     String::new(),
-                    Some(format!("it took longer than {} s", LOG_WITHIN.as_secs())),
+                    Some(format!("it took longer than {} s", LOG_TIMEOUT.as_secs())),
                 ),
             };
         Ok(HelpRun {
@@ -102,7 +104,7 @@ impl Call {
     }
 
     async fn help_request(&self, id: u64) -> Result<HelpView, ApiError> {
-        let request = help_requests::one(&self.app.tracking, id).await?;
+        let request = help_requests::get(&self.app.tracking, id).await?;
         request
             .filter(|request| may_see(&self.identity, request))
             .ok_or_else(|| {
@@ -128,31 +130,34 @@ fn last_lines(log: &[u8]) -> String {
 /// POST /v1/help.
 pub async fn ask(
     call: Call,
-    once: IdempotencyKey,
-    Json(asked): Json<AskRequest>,
+    idempotency_key: IdempotencyKey,
+    Json(body): Json<AskRequest>,
 ) -> Result<Json<HelpView>, ApiError> {
     let Call { app, identity } = &call;
-    let question = checked_text("question", &asked.question, LONGEST_TEXT, true)?;
-    let known = help_requests::all(&app.tracking).await?;
-    if known
+    let question = validate_text("question", &body.question, MAX_TEXT_CHARS, true)?;
+    let existing = help_requests::list(&app.tracking).await?;
+    if existing
         .iter()
         .filter(|one| one.closed.is_none() && is_own(identity, one))
         .count()
-        >= MOST_OPEN
+        >= MAX_OPEN_REQUESTS
     {
-        let message = format!("{} has {MOST_OPEN} open requests already", identity.user);
+        let message = format!(
+            "{} has {MAX_OPEN_REQUESTS} open requests already",
+            identity.user
+        );
         return Err(
             ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "refused", message)
                 .hint("close one with: platform help close ID"),
         );
     }
-    let id = match asked.run.as_deref() {
+    let id = match body.run.as_deref() {
         None => None,
         Some("last") => call.last_run(),
         Some(run) => Some(params::run_id(run)?),
     };
     let run = match id {
-        Some(id) => Some(call.copy_of(id).await?),
+        Some(id) => Some(call.snapshot_run(id).await?),
         None => None,
     };
     let mut request = HelpView {
@@ -164,12 +169,12 @@ pub async fn ask(
         run,
         closed: None,
     };
-    if asked.dry_run {
+    if body.dry_run {
         return Ok(Json(request));
     }
     // Each step changes nothing the second time, so a repeated call completes one that was interrupted.
     request.id = call
-        .change_support(&once, ChangeSupport::OpenRequest(id))
+        .change_support(&idempotency_key, ChangeSupport::OpenRequest(id))
         .await?;
     let asked_us = request.asked_us;
     let request = help_requests::store(&app.tracking, request, None).await?;
@@ -188,7 +193,7 @@ pub async fn ask(
         );
     }
     // The log stays out of the message: it may hold secrets, and a chat channel has more readers.
-    let about = request.run.as_ref().map(|run| {
+    let run_summary = request.run.as_ref().map(|run| {
         format!(
             "{} {}: {}\n",
             run.explanation.run, run.explanation.state, run.explanation.summary
@@ -197,7 +202,7 @@ pub async fn ask(
     let text = format!(
         "{}\n\n{}See it with: platform help show {}",
         request.question,
-        about.unwrap_or_default(),
+        run_summary.unwrap_or_default(),
         request.id
     );
     let title = format!("{} asks for help (request {})", request.user, request.id);
@@ -224,7 +229,7 @@ pub async fn list(
     Call { app, identity }: Call,
     Query(query): Query<HelpQuery>,
 ) -> Result<Json<HelpList>, ApiError> {
-    let mut requests = help_requests::all(&app.tracking).await?;
+    let mut requests = help_requests::list(&app.tracking).await?;
     requests.retain(|request| {
         may_see(&identity, request) && (query.all == Some(true) || request.closed.is_none())
     });
@@ -246,17 +251,17 @@ pub async fn show(call: Call, Path(id): Path<u64>) -> Result<Json<HelpView>, Api
 pub async fn close(
     call: Call,
     Path(id): Path<u64>,
-    once: IdempotencyKey,
-    Json(asked): Json<CloseRequest>,
+    idempotency_key: IdempotencyKey,
+    Json(body): Json<CloseRequest>,
 ) -> Result<Json<HelpView>, ApiError> {
     let mut request = call.help_request(id).await?;
-    let answer = asked
+    let answer = body
         .answer
-        .map(|answer| checked_text("answer", &answer, LONGEST_TEXT, true))
+        .map(|answer| validate_text("answer", &answer, MAX_TEXT_CHARS, true))
         .transpose()?;
     let by = call.identity.user.to_string();
     if request.closed.is_none() {
-        call.change_support(&once, ChangeSupport::CloseRequest(id))
+        call.change_support(&idempotency_key, ChangeSupport::CloseRequest(id))
             .await?;
         let closed = HelpClosed {
             by: by.clone(),
@@ -296,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_log_is_its_last_lines_as_a_terminal_showed_them() {
+    fn log_tail_keeps_last_lines_and_collapses_progress_bars() {
         assert_eq!(last_lines(b"a\r\n10%\r99%\r\n\xffb\n"), "a\n99%\n\u{fffd}b");
         let long: String = (0..80).map(|line| format!("{line}\n")).collect();
         assert!(last_lines(long.as_bytes()).starts_with("30\n31\n"));

@@ -1,6 +1,6 @@
 //! The directory of engineers, what is kept of one person, and the manual entries of the adoption report.
 
-use super::adoption_report::present_us;
+use super::adoption_report::current_time_us;
 use crate::server::{ApiError, App, Call, IdempotencyKey};
 use axum::Json;
 use axum::extract::{Path, Query};
@@ -8,10 +8,10 @@ use axum::http::StatusCode;
 use coordinator_core::commands::{
     AddNote, Command, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
 };
-use coordinator_core::people::{AdoptionNote, PersonDetails, Stay};
+use coordinator_core::people::{AdoptionNote, PersonDetails, Tenure};
 use coordinator_core::state::{Event, State};
 use coordinator_reports::adoption::{Action, Period, date_of, start_us};
-use coordinator_services::support::adoption::{Entry, Gathering, directory};
+use coordinator_services::support::adoption::{DirectoryEntry, FactCollector, directory};
 use coordinator_services::support::friction;
 use coordinator_services::time_zone::zone;
 use jiff::civil::Date;
@@ -24,16 +24,16 @@ use platform_spec::{HOUR_US, Role, UserName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-fn day(text: &str) -> Result<Date, ApiError> {
+fn parse_date(text: &str) -> Result<Date, ApiError> {
     text.parse().map_err(|_| {
         ApiError::invalid(format!("{text:?} is not a date"))
             .allowed("year, month and day, as 2026-11-02")
     })
 }
 
-fn listed(row: PersonRow, zone: &TimeZone) -> Result<ListedPerson, ApiError> {
-    let joined = row.joined.as_deref().map(day).transpose()?;
-    let left = row.left.as_deref().map(day).transpose()?;
+fn parse_person(row: PersonRow, zone: &TimeZone) -> Result<ListedPerson, ApiError> {
+    let joined = row.joined.as_deref().map(parse_date).transpose()?;
+    let left = row.left.as_deref().map(parse_date).transpose()?;
     Ok(ListedPerson {
         user: UserName::new(&row.user)?,
         details: PersonDetails {
@@ -42,7 +42,7 @@ fn listed(row: PersonRow, zone: &TimeZone) -> Result<ListedPerson, ApiError> {
             team: row.team,
             os_users: row.os_users,
         },
-        stay: Stay {
+        stay: Tenure {
             since_us: joined.map_or(0, |day| start_us(day, zone)),
             // Personnel systems write 9999-12-31 for no end, and that day has no next one.
             until_us: left
@@ -52,9 +52,9 @@ fn listed(row: PersonRow, zone: &TimeZone) -> Result<ListedPerson, ApiError> {
     })
 }
 
-fn person_view(user: &UserName, entry: Entry<'_>, state: &State) -> PersonView {
-    let (zone, now_us) = (zone(state), present_us(state));
-    let (details, stays) = (entry.details(), entry.stays());
+fn person_view(user: &UserName, entry: DirectoryEntry<'_>, state: &State) -> PersonView {
+    let (zone, now_us) = (zone(state), current_time_us(state));
+    let (details, stays) = (entry.details(), entry.active_periods());
     let date = |at_us: u64| date_of(at_us, &zone).to_string();
     let sources = [
         entry.listed.map(|_| "import"),
@@ -87,7 +87,7 @@ fn person_view(user: &UserName, entry: Entry<'_>, state: &State) -> PersonView {
     }
 }
 
-fn unknown(user: &UserName) -> ApiError {
+fn unknown_person(user: &UserName) -> ApiError {
     ApiError::not_found(format!("{user} is not in the directory"))
         .hint("see who is with: platform people list")
 }
@@ -112,16 +112,19 @@ pub async fn import(
 ) -> Result<Json<PeopleImported>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let zone = app.driver.read(zone);
-    let people = request.people.into_iter().map(|row| listed(row, &zone));
+    let people = request
+        .people
+        .into_iter()
+        .map(|row| parse_person(row, &zone));
     let command = ImportPeople {
         people: people.collect::<Result<_, _>>()?,
         replace: request.replace,
     };
     let plan = app
         .driver
-        .read(|state| command.plan(state, present_us(state)))?;
+        .read(|state| command.plan(state, current_time_us(state)))?;
     if !request.dry_run {
-        app.propose(&identity, key.checked()?, Command::ImportPeople(command))
+        app.propose(&identity, key.validate()?, Command::ImportPeople(command))
             .await?;
     }
     let names = |users: &[UserName]| users.iter().map(UserName::to_string).collect();
@@ -158,7 +161,7 @@ pub async fn remove(
     let before = app.driver.read(|state| {
         let entry = directory(state)
             .remove(&user)
-            .ok_or_else(|| unknown(&user))?;
+            .ok_or_else(|| unknown_person(&user))?;
         if forget && entry.listed.is_none() {
             let message = format!("{user} was never imported, and only has a sign-on account");
             return Err(ApiError::not_found(message).hint(format!(
@@ -169,7 +172,7 @@ pub async fn remove(
     })?;
     if !dry_run {
         let command = Command::RemovePerson(RemovePerson { user, forget });
-        app.propose(&identity, key.checked()?, command).await?;
+        app.propose(&identity, key.validate()?, command).await?;
     }
     Ok(Json(before))
 }
@@ -186,7 +189,7 @@ pub async fn show(
             || state.tokens().values().any(|token| token.user == user)
     });
     if !is_known {
-        return Err(unknown(&user));
+        return Err(unknown_person(&user));
     }
     record(&app, &user).await
 }
@@ -197,7 +200,7 @@ pub async fn show_own(Call { app, identity }: Call) -> Result<Json<PersonRecord>
     // The reports know people by name alone, and users of two tenants may have one name. An account's name is unique.
     let is_unique = app
         .driver
-        .read(|state| state.account(user).is_ok() || identity.has_name_alone(state));
+        .read(|state| state.account(user).is_ok() || identity.has_unique_name(state));
     if !is_unique && !identity.role.includes(Role::PlatformAdmin) {
         let message =
             format!("several tenants have a user {user}, so the record may be somebody else's");
@@ -212,15 +215,15 @@ pub async fn show_own(Call { app, identity }: Call) -> Result<Json<PersonRecord>
 
 async fn record(app: &App, user: &UserName) -> Result<Json<PersonRecord>, ApiError> {
     let (person, week, gathering) = app.driver.read(|state| {
-        let now_us = present_us(state);
+        let now_us = current_time_us(state);
         let week = Period::week_at(now_us, &zone(state));
         let entry = directory(state).remove(user).unwrap_or_default();
-        let gathering = Gathering::from_state(state, &week, now_us);
+        let gathering = FactCollector::from_state(state, &week, now_us);
         (person_view(user, entry, state), week, gathering)
     });
     let facts = gathering.with_store(&app.tracking).await?;
     let user = user.as_str();
-    let first = |action| facts.first(action).get(user).copied();
+    let first = |action| facts.first_times(action).get(user).copied();
     let uses = facts
         .activity
         .iter()
@@ -276,9 +279,11 @@ pub async fn add_note(
     Json(request): Json<NoteRequest>,
 ) -> Result<Json<NoteView>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
-    let (zone, now_us) = app.driver.read(|state| (zone(state), present_us(state)));
+    let (zone, now_us) = app
+        .driver
+        .read(|state| (zone(state), current_time_us(state)));
     let today = date_of(now_us, &zone);
-    let date = request.date.as_deref().map_or(Ok(today), day)?;
+    let date = request.date.as_deref().map_or(Ok(today), parse_date)?;
     if date > today || date.year() < 2000 {
         return Err(ApiError::invalid(format!("{date} is out of range"))
             .allowed(format!("2000-01-01 to {today}")));
@@ -293,7 +298,7 @@ pub async fn add_note(
     };
     let command = Command::AddNote(AddNote { note: note.clone() });
     match app
-        .propose(&identity, key.checked()?, command)
+        .propose(&identity, key.validate()?, command)
         .await?
         .first()
     {
@@ -315,7 +320,7 @@ pub async fn remove_note(
             .note(state)
             .map(|note| note_view(number, note, &zone(state)))
     })?;
-    app.propose(&identity, key.checked()?, Command::RemoveNote(command))
+    app.propose(&identity, key.validate()?, Command::RemoveNote(command))
         .await?;
     Ok(Json(removed))
 }

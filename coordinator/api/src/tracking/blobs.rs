@@ -4,8 +4,8 @@
 //! which its visible runs and models refer. A tenant must therefore upload the whole content of every blob to which it
 //! refers, even if the store has it: else a reference alone would give access to the blobs of others.
 
-use super::permissions::sees_tracked;
-use crate::server::streaming::Octets;
+use super::permissions::may_see_unshared_run;
+use crate::server::streaming::OctetStream;
 use crate::server::{ApiError, App, Call, Identity};
 use axum::body::Body;
 use axum::extract::Path;
@@ -14,12 +14,12 @@ use bytes::Bytes;
 use coordinator_tracking::{BlobError, TrackingError};
 use futures::TryStreamExt;
 use platform_proto::http::{Artifact, FileList};
-use platform_spec::{LARGEST_BLOB_BYTES, Role, TenantName, is_sha256};
+use platform_spec::{MAX_BLOB_BYTES, Role, TenantName, is_sha256};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
 /// Largest list of files, and largest requirements file, that the server writes for a run.
-const MOST_LIST_BYTES: u64 = 16 * 1024 * 1024;
+const MAX_GENERATED_BYTES: u64 = 16 * 1024 * 1024;
 
 pub(crate) fn check_address(sha256: &str) -> Result<(), ApiError> {
     if is_sha256(sha256) {
@@ -39,7 +39,7 @@ pub fn address(bytes: &[u8]) -> String {
 }
 
 /// A list of files, as nodes read it.
-pub fn list_of(files: Vec<Artifact>) -> Bytes {
+pub fn encode_file_list(files: Vec<Artifact>) -> Bytes {
     serde_json::to_vec(&FileList { files })
         .map(Bytes::from)
         .unwrap_or_default()
@@ -51,20 +51,21 @@ pub async fn get(
     Call { app, identity }: Call,
     Path(sha256): Path<String>,
     method: Method,
-) -> Result<Octets, ApiError> {
+) -> Result<OctetStream, ApiError> {
     check_address(&sha256)?;
-    let is_read = if method == Method::HEAD {
+    let is_readable = if method == Method::HEAD {
         // Clients ask this before an upload. If the database is unavailable, the answer is no and they upload again, so
         // that runs can still be submitted.
-        app.has(&identity, &sha256).await.unwrap_or(false) && app.blobs.exists(&sha256).await?
+        app.may_read_blob(&identity, &sha256).await.unwrap_or(false)
+            && app.blobs.exists(&sha256).await?
     } else {
-        app.has(&identity, &sha256).await? || app.is_package_of(&identity, &sha256)
+        app.may_read_blob(&identity, &sha256).await? || app.is_visible_package(&identity, &sha256)
     };
-    let size_bytes = match is_read {
+    let size_bytes = match is_readable {
         true => app.blobs.size(&sha256).await?,
         false => None,
     };
-    if is_read
+    if is_readable
         && size_bytes.is_none()
         && let Err(damaged @ BlobError::Damaged { .. }) = app.blobs.get(&sha256).await
     {
@@ -76,10 +77,10 @@ pub async fn get(
     })?;
     let headers = [(header::CONTENT_LENGTH, size_bytes.to_string())];
     if method == Method::HEAD {
-        return Ok(Octets::new(headers));
+        return Ok(OctetStream::new(headers));
     }
     let stream = app.blobs.get(&sha256).await?.map_err(std::io::Error::other);
-    Ok(Octets::new((headers, Body::from_stream(stream))))
+    Ok(OctetStream::new((headers, Body::from_stream(stream))))
 }
 
 /// PUT /v1/blobs/{sha256}. Repeating it is harmless.
@@ -94,8 +95,8 @@ pub async fn put(
         return Ok(StatusCode::OK);
     }
     let stream = body.into_data_stream().map_err(std::io::Error::other);
-    app.blobs.put(&sha256, stream, LARGEST_BLOB_BYTES).await?;
-    app.note_upload(&identity.tenant, &sha256).await?;
+    app.blobs.put(&sha256, stream, MAX_BLOB_BYTES).await?;
+    app.record_upload(&identity.tenant, &sha256).await?;
     Ok(StatusCode::CREATED)
 }
 
@@ -105,15 +106,15 @@ impl App {
         let sha256 = address(bytes);
         if !self.blobs.exists(&sha256).await? {
             let bytes = futures::stream::iter([Ok::<_, std::io::Error>(bytes.clone())]);
-            self.blobs.put(&sha256, bytes, MOST_LIST_BYTES).await?;
+            self.blobs.put(&sha256, bytes, MAX_GENERATED_BYTES).await?;
         }
         Ok(sha256)
     }
 
     /// Records that a tenant has uploaded a blob. The record is a blob itself, with content that only coordinators can
     /// create, so that it is replicated and backed up like the others.
-    async fn note_upload(&self, tenant: &TenantName, sha256: &str) -> Result<(), BlobError> {
-        let receipt = self.seal.receipt(tenant, sha256);
+    async fn record_upload(&self, tenant: &TenantName, sha256: &str) -> Result<(), BlobError> {
+        let receipt = self.cipher.receipt(tenant, sha256);
         let bytes =
             futures::stream::iter([Ok::<_, std::io::Error>(Bytes::copy_from_slice(&receipt))]);
         let size_bytes = receipt.len() as u64;
@@ -122,7 +123,7 @@ impl App {
 
     /// Whether a tenant has uploaded a blob that still exists.
     async fn has_uploaded(&self, tenant: &TenantName, sha256: &str) -> Result<bool, BlobError> {
-        let receipt = address(&self.seal.receipt(tenant, sha256));
+        let receipt = address(&self.cipher.receipt(tenant, sha256));
         Ok(self.blobs.exists(&receipt).await? && self.blobs.exists(sha256).await?)
     }
 
@@ -136,10 +137,10 @@ impl App {
             return Ok(self.blobs.exists(sha256).await?);
         }
         Ok(self.has_uploaded(&identity.tenant, sha256).await?
-            || self.is_package_of(identity, sha256) && self.blobs.exists(sha256).await?)
+            || self.is_visible_package(identity, sha256) && self.blobs.exists(sha256).await?)
     }
 
-    fn is_package_of(&self, identity: &Identity, sha256: &str) -> bool {
+    fn is_visible_package(&self, identity: &Identity, sha256: &str) -> bool {
         self.driver.read(|state| {
             let mut runs = state.runs().values();
             runs.any(|run| {
@@ -150,16 +151,16 @@ impl App {
 
     /// Whether the caller may read a blob, if it exists. Does not cover packages, for which all runs have to be
     /// searched.
-    async fn has(&self, identity: &Identity, sha256: &str) -> Result<bool, ApiError> {
+    async fn may_read_blob(&self, identity: &Identity, sha256: &str) -> Result<bool, ApiError> {
         // Not `has_uploaded`, which copies to a majority: reads must work while other disks are full.
-        let receipt = address(&self.seal.receipt(&identity.tenant, sha256));
+        let receipt = address(&self.cipher.receipt(&identity.tenant, sha256));
         Ok(identity.role.includes(Role::PlatformAdmin)
             || self.blobs.size(&receipt).await?.is_some()
                 && self.blobs.size(sha256).await?.is_some()
-            || self.is_referred_to(identity, sha256).await?)
+            || self.has_visible_reference(identity, sha256).await?)
     }
 
-    async fn is_referred_to(
+    async fn has_visible_reference(
         &self,
         identity: &Identity,
         sha256: &str,
@@ -171,7 +172,7 @@ impl App {
                 identity.may_see_named(owner)
                     || referrer.is_shared && identity.may_see_named(&referrer.tenant)
                     || owner.is_empty()
-                        && sees_tracked(
+                        && may_see_unshared_run(
                             state,
                             identity,
                             &referrer.run,
@@ -183,18 +184,18 @@ impl App {
     }
 
     /// Returns the blobs to which the caller may not refer.
-    pub(crate) async fn foreign(
+    pub(crate) async fn inaccessible_blobs(
         &self,
         identity: &Identity,
-        named: BTreeSet<String>,
+        hashes: BTreeSet<String>,
     ) -> Result<BTreeSet<String>, TrackingError> {
-        let mut foreign = BTreeSet::new();
-        for sha256 in named {
-            let has = self.has(identity, &sha256).await;
-            if !has.map_err(|error| TrackingError::Unavailable(error.body.message))? {
-                foreign.insert(sha256);
+        let mut inaccessible = BTreeSet::new();
+        for sha256 in hashes {
+            let may_read_blob = self.may_read_blob(identity, &sha256).await;
+            if !may_read_blob.map_err(|error| TrackingError::Unavailable(error.body.message))? {
+                inaccessible.insert(sha256);
             }
         }
-        Ok(foreign)
+        Ok(inaccessible)
     }
 }

@@ -4,7 +4,7 @@
 //! change is audited, except what owners log: metrics, parameters, tags and new files.
 
 use super::permissions::platform_run;
-use crate::server::{ApiError, Call, Owned};
+use crate::server::{ApiError, Call, Ownership};
 use coordinator_core::commands::{AuditChange, Command};
 use coordinator_tracking::RunSummary;
 use platform_spec::tracking::Artifact;
@@ -51,7 +51,7 @@ impl Call {
                 && self
                     .app
                     .driver
-                    .read(|state| self.identity.has_name_alone(state));
+                    .read(|state| self.identity.has_unique_name(state));
             let tenant = if is_callers {
                 self.identity.tenant.as_str()
             } else {
@@ -69,7 +69,7 @@ impl Call {
             // A run's own token has the run's tenant, also if an administrator of another one submitted it.
             let users_tenant = match self.identity.run() == Some(id) {
                 true => &run.tenant,
-                false => run.users_tenant(),
+                false => run.submitter_tenant(),
             };
             Some(Resource {
                 users_tenant: users_tenant.to_string(),
@@ -96,13 +96,14 @@ impl Call {
         );
         match &names {
             (Ok(user), Ok(users_tenant), Ok(tenant)) => {
-                let owned = Owned {
+                let owned = Ownership {
                     name,
                     user,
                     users_tenant,
                     tenant,
                 };
-                app.driver.read(|state| identity.require_own(state, &owned))
+                app.driver
+                    .read(|state| identity.require_owner(state, &owned))
             }
             _ if identity.role.includes(Role::TenantAdmin)
                 && identity.may_see_named(&resource.tenant) =>

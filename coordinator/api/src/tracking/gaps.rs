@@ -2,22 +2,22 @@
 
 use crate::server::{ApiError, App};
 use axum::Json;
-use platform_proto::http::{FromBooks, MissingRecords};
+use platform_proto::http::{MissingRecords, ReportWithGaps};
 
 impl App {
     /// A report about the time since `since_us`, with what the books lack of it.
-    pub(crate) async fn with_missing<T>(
+    pub(crate) async fn with_gaps<T>(
         &self,
         since_us: u64,
         report: T,
-    ) -> Result<Json<FromBooks<T>>, ApiError> {
-        let missing = self.missing(since_us).await?;
-        Ok(Json(FromBooks { report, missing }))
+    ) -> Result<Json<ReportWithGaps<T>>, ApiError> {
+        let missing = self.missing_records(since_us).await?;
+        Ok(Json(ReportWithGaps { report, missing }))
     }
 
     /// An error that says that something is not in the database, with the reason it may not be there.
-    pub(crate) async fn not_in_books(&self, error: ApiError) -> ApiError {
-        match self.missing(0).await {
+    pub(crate) async fn with_gap_hint(&self, error: ApiError) -> ApiError {
+        match self.missing_records(0).await {
             Ok(Some(missing)) if missing.other_coordinators => error.hint(
                 "it may be in the database of another coordinator: give all of them one, with --database",
             ),
@@ -26,19 +26,19 @@ impl App {
         }
     }
 
-    async fn missing(&self, since_us: u64) -> Result<Option<MissingRecords>, ApiError> {
+    async fn missing_records(&self, since_us: u64) -> Result<Option<MissingRecords>, ApiError> {
         // The state first: what it has forgotten by then, the books have had.
         let acknowledged = self.driver.read(|state| {
             let waiting = state.outbox().len() as u64;
             state.outbox_sequence().saturating_sub(waiting)
         });
-        let books = &self.tracking;
-        let gap = books.books_gap(since_us, acknowledged, coordinator_driver::now_us());
+        let database = &self.tracking;
+        let gap = database.accounting_gap(since_us, acknowledged, coordinator_driver::now_us());
         Ok(gap.await?.map(|gap| MissingRecords {
             records: gap.records,
             since_us: gap.since_us,
             until_us: gap.until_us,
-            other_coordinators: books.keeps_a_part(),
+            other_coordinators: database.is_partial(),
         }))
     }
 }

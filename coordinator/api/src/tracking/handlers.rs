@@ -1,20 +1,20 @@
 //! Tracked runs, metrics and models: the SDK writes journals, users read the result.
 
 use super::pending_uploads;
-use super::permissions::{check_access, is_workload_writer, platform_run, sees};
+use super::permissions::{check_access, is_workload_writer, may_see_run, platform_run};
 use crate::server::params::array_id;
 use crate::server::{ApiError, App, Call, Identity};
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query};
-use coordinator_core::runs::{MemberEnd, RunPhase};
+use coordinator_core::runs::{RankEnd, RunPhase};
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking as store;
 use coordinator_tracking::TrackingError;
-use coordinator_tracking::search::{Filter, Order, RUNS};
+use coordinator_tracking::search::{Filter, Order, RUN_GRAMMAR};
 use platform_proto::http::{
-    FromBooks, JournalAnswer, MetricLatest, MetricSeries, ModelList, ModelVersion, ModelView,
-    RecordResult, TrackedList, TrackedRun,
+    JournalAnswer, MetricLatest, MetricSeries, ModelList, ModelVersion, ModelView, RecordResult,
+    ReportWithGaps, TrackedList, TrackedRun,
 };
 use platform_spec::{ArrayId, Role};
 use schemars::JsonSchema;
@@ -22,9 +22,9 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 const DEFAULT_PAGE: u32 = 50;
-const LARGEST_PAGE: u32 = 1_000;
+const MAX_PAGE_SIZE: u32 = 1_000;
 const DEFAULT_POINTS: usize = 1_000;
-const LARGEST_POINTS: usize = store::MAX_SERIES_POINTS;
+const MAX_POINTS: usize = store::MAX_SERIES_POINTS;
 
 /// POST /v1/tracking/{run}/journal. The SDK uses it outside the platform, and `platform sync`.
 pub async fn append(
@@ -49,8 +49,8 @@ pub async fn append(
         ))
         .allowed("w- and 16 hexadecimal digits"));
     }
-    let known = check_access(app, identity, &tracked).await?;
-    let resource = match &known {
+    let existing = check_access(app, identity, &tracked).await?;
+    let resource = match &existing {
         Some(run) => Some(call.run_resource(&run.summary)),
         None => call.submitted_resource(&tracked),
     };
@@ -70,13 +70,13 @@ pub async fn append(
     };
     let outcome = app
         .tracking
-        .append_journal_of(&tracked, &author, &query.writer, lines, |named| {
+        .append_journal_checked(&tracked, &author, &query.writer, lines, |hashes| {
             has_files = true;
-            app.foreign(identity, named)
+            app.inaccessible_blobs(identity, hashes)
         })
         .await?;
-    if let Some(known) = known.filter(|_| has_files) {
-        let before = known
+    if let Some(existing) = existing.filter(|_| has_files) {
+        let before = existing
             .artifacts
             .iter()
             .map(|file| (&file.path, &file.sha256));
@@ -126,7 +126,7 @@ pub struct ListQuery {
     #[serde(default)]
     details: bool,
     /// Most runs to return.
-    #[schemars(range(min = 1, max = LARGEST_PAGE), extend("default" = DEFAULT_PAGE))]
+    #[schemars(range(min = 1, max = MAX_PAGE_SIZE), extend("default" = DEFAULT_PAGE))]
     limit: Option<u32>,
     /// `next` of the page before, with the same filter and order.
     after: Option<String>,
@@ -137,17 +137,17 @@ pub struct ListQuery {
 impl ListQuery {
     fn search(self) -> Result<store::search::RunSearch, ApiError> {
         let limit = self.limit.unwrap_or(DEFAULT_PAGE);
-        if limit == 0 || limit > LARGEST_PAGE {
+        if limit == 0 || limit > MAX_PAGE_SIZE {
             return Err(ApiError::invalid(format!("limit {limit} is out of range"))
-                .allowed(format!("1 to {LARGEST_PAGE}")));
+                .allowed(format!("1 to {MAX_PAGE_SIZE}")));
         }
-        let filter = Filter::parse(self.filter.as_deref().unwrap_or_default(), &RUNS);
+        let filter = Filter::parse(self.filter.as_deref().unwrap_or_default(), &RUN_GRAMMAR);
         let fields = self.sort.as_deref().unwrap_or_default().split(',');
         let fields = fields.filter(|field| !field.trim().is_empty());
-        let order = fields.map(|field| Order::parse(field, &RUNS));
+        let order = fields.map(|field| Order::parse(field, &RUN_GRAMMAR));
         let (skip, newest) = match &self.after {
             None => (0, None),
-            Some(after) => read_place(after).map(|(skip, newest)| (skip, Some(newest)))?,
+            Some(after) => parse_cursor(after).map(|(skip, newest)| (skip, Some(newest)))?,
         };
         Ok(store::search::RunSearch {
             filter: filter.map_err(ApiError::invalid)?,
@@ -163,20 +163,20 @@ impl ListQuery {
 }
 
 /// Where the page behind this one begins: how many runs to pass over, and the newest that counts.
-pub fn place_behind(
+pub fn next_cursor(
     search: &store::search::RunSearch,
-    found: &store::search::Found,
+    found: &store::search::SearchPage,
 ) -> Option<String> {
     let skip = search.skip + found.runs.len();
     found.has_more.then(|| format!("{skip}.{}", found.newest))
 }
 
-/// Reads what [`place_behind`] has written.
-pub fn read_place(text: &str) -> Result<(usize, i64), ApiError> {
-    let place = text
+/// Reads what [`next_cursor`] has written.
+pub fn parse_cursor(text: &str) -> Result<(usize, i64), ApiError> {
+    let cursor = text
         .split_once('.')
         .and_then(|(skip, newest)| Some((skip.parse().ok()?, newest.parse().ok()?)));
-    place.ok_or_else(|| {
+    cursor.ok_or_else(|| {
         ApiError::invalid(format!("{text:?} is not the place of a page"))
             .allowed("the one that the page before has named")
     })
@@ -189,16 +189,16 @@ impl App {
         identity: &Identity,
         search: &store::search::RunSearch,
         array: Option<ArrayId>,
-    ) -> Result<store::search::Found, TrackingError> {
+    ) -> Result<store::search::SearchPage, TrackingError> {
         let sees = |runs: &[&store::RunSummary]| {
             self.driver.read(|state| {
-                let is_of = |run: &store::RunSummary| {
+                let is_in_array = |run: &store::RunSummary| {
                     let run = platform_run(&run.run).and_then(|id| state.runs().get(&id));
                     let element = run.and_then(|run| run.element.as_ref());
                     array.is_none() || element.map(|element| element.array) == array
                 };
                 let runs = runs.iter();
-                runs.map(|run| is_of(run) && sees(state, identity, run))
+                runs.map(|run| is_in_array(run) && may_see_run(state, identity, run))
                     .collect()
             })
         };
@@ -210,17 +210,17 @@ impl App {
 pub async fn list(
     Call { app, identity }: Call,
     Query(query): Query<ListQuery>,
-) -> Result<Json<FromBooks<TrackedList>>, ApiError> {
+) -> Result<Json<ReportWithGaps<TrackedList>>, ApiError> {
     let array = query.array.as_deref().map(array_id).transpose()?;
     let search = query.search()?;
     let found = app.search_runs(&identity, &search, array).await?;
-    let next = place_behind(&search, &found);
+    let next = next_cursor(&search, &found);
     let runs = app.driver.read(|state| {
         let runs = found.runs.into_iter().map(tracked_view);
-        runs.map(|run| over_with_its_run(&app, state, run))
+        runs.map(|run| with_inferred_end(&app, state, run))
             .collect()
     });
-    app.with_missing(0, TrackedList { runs, next }).await
+    app.with_gaps(0, TrackedList { runs, next }).await
 }
 
 /// GET /v1/tracking/{run}.
@@ -231,7 +231,7 @@ pub async fn show(
     let Some(run) = check_access(&app, &identity, &tracked).await? else {
         let unknown = ApiError::not_found(format!("nothing is tracked of {tracked:?}"))
             .hint("log from the script with: import engineersofai_platform as platform");
-        return Err(app.not_in_books(unknown).await);
+        return Err(app.with_gap_hint(unknown).await);
     };
     let details = app.tracking.details(&tracked).await?;
     let mut run = TrackedRun {
@@ -247,41 +247,41 @@ pub async fn show(
         if let Some(git) = submitted.and_then(|run| run.spec.launch.git.clone()) {
             run.provenance.get_or_insert_default().git = Some(*git);
         }
-        over_with_its_run(&app, state, run)
+        with_inferred_end(&app, state, run)
     });
     Ok(Json(run))
 }
 
 /// When and how the run of the platform has ended, if its script has not closed the tracked run: it was killed. Known once
 /// the run is not tried again and its node has sent all records, for the script may have closed it with a better reason.
-pub fn end_of<'a>(
+pub fn inferred_end<'a>(
     app: &App,
     state: &'a Replicated,
     tracked: &str,
     status: &str,
-) -> Option<(u64, &'a MemberEnd)> {
+) -> Option<(u64, &'a RankEnd)> {
     let id = platform_run(tracked).filter(|_| status == "running")?;
     let run = state.runs().get(&id)?;
     let is_over = matches!(run.phase, RunPhase::Ended { .. });
-    let is_over = is_over && !pending_uploads::is_under_way(app, state, run);
+    let is_over = is_over && !pending_uploads::is_uploading(app, state, run);
     let attempt = run.last_attempt().filter(|_| is_over)?;
     Some((attempt.ended_us?, attempt.end.as_ref()?))
 }
 
 /// Closes the tracked run of a killed script with the end of its run.
-pub(crate) fn over_with_its_run(app: &App, state: &Replicated, tracked: TrackedRun) -> TrackedRun {
-    match end_of(app, state, &tracked.run, &tracked.status) {
+pub(crate) fn with_inferred_end(app: &App, state: &Replicated, tracked: TrackedRun) -> TrackedRun {
+    match inferred_end(app, state, &tracked.run, &tracked.status) {
         Some((ended_us, end)) => closed_by(tracked, ended_us, end),
         None => tracked,
     }
 }
 
-fn closed_by(tracked: TrackedRun, ended_us: u64, end: &MemberEnd) -> TrackedRun {
+fn closed_by(tracked: TrackedRun, ended_us: u64, end: &RankEnd) -> TrackedRun {
     let is_success = end.kind.is_success();
     TrackedRun {
         status: if is_success { "finished" } else { "failed" }.to_owned(),
         ended_us: Some(ended_us),
-        error: tracked.error.or((!is_success).then(|| end.words())),
+        error: tracked.error.or((!is_success).then(|| end.describe())),
         ..tracked
     }
 }
@@ -293,7 +293,7 @@ pub struct SeriesQuery {
     /// Name of the metric.
     key: String,
     /// Most values to return. A longer series is thinned out.
-    #[schemars(range(min = 2, max = LARGEST_POINTS), extend("default" = DEFAULT_POINTS))]
+    #[schemars(range(min = 2, max = MAX_POINTS), extend("default" = DEFAULT_POINTS))]
     max_points: Option<usize>,
 }
 
@@ -304,14 +304,18 @@ pub async fn series(
     Query(query): Query<SeriesQuery>,
 ) -> Result<Json<MetricSeries>, ApiError> {
     check_access(&app, &identity, &tracked).await?;
-    let most = query.max_points.unwrap_or(DEFAULT_POINTS);
-    if !(2..=LARGEST_POINTS).contains(&most) {
+    let max_points = query.max_points.unwrap_or(DEFAULT_POINTS);
+    if !(2..=MAX_POINTS).contains(&max_points) {
         return Err(
-            ApiError::invalid(format!("max_points {most} is out of range"))
-                .allowed(format!("2 to {LARGEST_POINTS}")),
+            ApiError::invalid(format!("max_points {max_points} is out of range"))
+                .allowed(format!("2 to {MAX_POINTS}")),
         );
     }
-    let Some(series) = app.tracking.series(&tracked, &query.key, most).await? else {
+    let Some(series) = app
+        .tracking
+        .series(&tracked, &query.key, max_points)
+        .await?
+    else {
         return Err(ApiError::not_found(format!(
             "{tracked} has no metric {:?}",
             query.key
@@ -326,13 +330,15 @@ pub async fn series(
 
 /// GET /v1/models. Model names are shared by all tenants, so everybody may list them. Manifests and files are visible
 /// only to the tenant of the model.
-pub async fn models(Call { app, identity }: Call) -> Result<Json<FromBooks<ModelList>>, ApiError> {
+pub async fn models(
+    Call { app, identity }: Call,
+) -> Result<Json<ReportWithGaps<ModelList>>, ApiError> {
     let registered = app.tracking.models().await?;
     let mut models = Vec::with_capacity(registered.len());
     for model in registered {
         models.push(model_view(&app, &identity, model).await?);
     }
-    app.with_missing(0, ModelList { models }).await
+    app.with_gaps(0, ModelList { models }).await
 }
 
 /// GET /v1/models/{name}.
@@ -343,13 +349,13 @@ pub async fn model(
     let Some(model) = app.tracking.model(&name).await? else {
         let unknown = ApiError::not_found(format!("model {name:?} does not exist"))
             .hint("see the models with: platform models list");
-        return Err(app.not_in_books(unknown).await);
+        return Err(app.with_gap_hint(unknown).await);
     };
     model_view(&app, &identity, model).await.map(Json)
 }
 
 /// Newest point of each series.
-pub fn latest_view(latest: BTreeMap<String, store::Latest>) -> BTreeMap<String, MetricLatest> {
+pub fn latest_view(latest: BTreeMap<String, store::LatestPoint>) -> BTreeMap<String, MetricLatest> {
     latest
         .into_iter()
         .map(|(key, latest)| {
@@ -373,12 +379,12 @@ async fn model_view(
     let is_shown = if model.tenant.is_empty() {
         // The tenant is not recorded for old models: use the run that registered it.
         let first = model.versions.first().map(|version| version.run.as_str());
-        let trained = app.tracking.run(first.unwrap_or_default()).await?;
+        let training_run = app.tracking.run(first.unwrap_or_default()).await?;
         let sees = |run: store::TrackedRun| {
-            let see = |state: &Replicated| sees(state, identity, &run.summary);
+            let see = |state: &Replicated| may_see_run(state, identity, &run.summary);
             app.driver.read(see)
         };
-        trained.is_some_and(sees)
+        training_run.is_some_and(sees)
     } else {
         identity.may_see_named(&model.tenant)
     };

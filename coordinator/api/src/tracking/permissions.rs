@@ -33,13 +33,13 @@ pub fn is_workload_writer(writer: &str) -> bool {
 }
 
 /// Whether the caller may see a tracked run. A run is visible to its tenant, unless it is private.
-pub fn sees(state: &Replicated, identity: &Identity, run: &store::RunSummary) -> bool {
+pub fn may_see_run(state: &Replicated, identity: &Identity, run: &store::RunSummary) -> bool {
     let is_shared = run.is_shared && identity.may_see_named(&run.tenant);
-    is_shared || sees_tracked(state, identity, &run.run, &run.user, &run.tenant)
+    is_shared || may_see_unshared_run(state, identity, &run.run, &run.user, &run.tenant)
 }
 
 /// [`sees`] for a run that is not shared, by id of the run, its user and the user's tenant.
-pub fn sees_tracked(
+pub fn may_see_unshared_run(
     state: &Replicated,
     identity: &Identity,
     run: &str,
@@ -55,7 +55,7 @@ pub fn sees_tracked(
             identity.role.includes(Role::PlatformAdmin)
                 || user == identity.user.as_str()
                     && (tenant == identity.tenant.as_str()
-                        || tenant.is_empty() && identity.has_name_alone(state))
+                        || tenant.is_empty() && identity.has_unique_name(state))
         }
     }
 }
@@ -71,11 +71,18 @@ pub async fn check_access(
         ApiError::not_found(format!("tracked run {tracked:?} does not exist"))
             .hint("see the runs with: platform runs list")
     };
-    let known = app.tracking.run(tracked).await?;
+    let existing = app.tracking.run(tracked).await?;
     // A run outside the platform belongs to the user who first records into it.
-    let is_seen = app.driver.read(|state| match &known {
-        Some(run) => sees(state, identity, &run.summary),
-        None => platform_run(tracked).is_none() || sees_tracked(state, identity, tracked, "", ""),
+    let is_visible = app.driver.read(|state| match &existing {
+        Some(run) => may_see_run(state, identity, &run.summary),
+        None => {
+            platform_run(tracked).is_none()
+                || may_see_unshared_run(state, identity, tracked, "", "")
+        }
     });
-    if is_seen { Ok(known) } else { Err(hidden()) }
+    if is_visible {
+        Ok(existing)
+    } else {
+        Err(hidden())
+    }
 }

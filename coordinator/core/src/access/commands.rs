@@ -4,8 +4,8 @@ use super::types::Token;
 use crate::audit::Record;
 use crate::notifications::ChannelOwner;
 use crate::schedules::{ScheduleKey, SchedulePause};
-use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind, ensure};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
+use coordinator_admission::{Rejection, RejectionKind, ensure};
 use platform_spec::{
     DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, INVITATIONS_LEVEL, LEADER, PEOPLE_LEVEL, Role, TenantName,
     UserName,
@@ -22,12 +22,12 @@ pub struct RenewToken {
     pub expires_us: u64,
 }
 
-impl Applied for RenewToken {
+impl CommandHandler for RenewToken {
     fn feature_level(&self) -> u32 {
         INTEGRITY_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let (hash, token) = state.token_entry(&self.id)?;
         let account = state.account(&token.user);
         let is_session = account.is_ok_and(|account| account.sessions.contains_key(hash));
@@ -50,8 +50,8 @@ impl Applied for RenewToken {
             ),
         ] {
             ensure(!applies, || {
-                Refusal::new(
-                    RefusalKind::Conflict,
+                Rejection::new(
+                    RejectionKind::Conflict,
                     format!("{} cannot be renewed: {reason}", self.id),
                 )
             })?;
@@ -81,36 +81,36 @@ pub struct RevokeAccess {
 
 impl RevokeAccess {
     /// Whether this user is the person. The name of an SSO account means one person in every tenant.
-    pub fn concerns(&self, state: &State, user: &UserName, tenant: &TenantName) -> bool {
+    pub fn applies_to(&self, state: &State, user: &UserName, tenant: &TenantName) -> bool {
         *user == self.user && (*tenant == self.tenant || state.account(user).is_ok())
     }
 
     /// Ids of the tokens and invitations to revoke.
     pub fn tokens(&self, state: &State, now_us: u64) -> Vec<String> {
-        state.tokens_ending_with(&self.user, now_us, &|token| {
+        state.tokens_revoked_with(&self.user, now_us, &|token| {
             let is_own =
-                token.role.is_a_users() && self.concerns(state, &token.user, &token.tenant);
+                token.role.is_user_role() && self.applies_to(state, &token.user, &token.tenant);
             is_own
                 || token
                     .granted_by()
-                    .is_some_and(|one| self.concerns(state, &one.user, &one.tenant))
+                    .is_some_and(|one| self.applies_to(state, &one.user, &one.tenant))
         })
     }
 
     /// The schedules to pause.
     pub fn schedules(&self, state: &State) -> Vec<ScheduleKey> {
         let all = state.schedules();
-        let owned = all.filter(|(_, one)| self.concerns(state, &one.owner, &one.owners_tenant));
+        let owned = all.filter(|(_, one)| self.applies_to(state, &one.owner, &one.owners_tenant));
         owned.map(|(key, _)| key).collect()
     }
 }
 
-impl Applied for RevokeAccess {
+impl CommandHandler for RevokeAccess {
     fn feature_level(&self) -> u32 {
         INTEGRITY_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let tokens = self.tokens(state, state.time_us);
         state.revoke_tokens(&tokens);
         if state.account(&self.user).is_ok() {
@@ -118,7 +118,7 @@ impl Applied for RevokeAccess {
         }
         for key in self.schedules(state) {
             let schedule = state.schedule_mut(&key)?;
-            schedule.drop_due("its owner was removed");
+            schedule.drop_pending("its owner was removed");
             // A pause by the leader raises an alert, which asks the tenant to take the schedule over.
             schedule.paused.get_or_insert_with(|| SchedulePause {
                 by: LEADER.to_owned(),
@@ -158,7 +158,7 @@ pub struct CreateToken {
     pub token: Token,
 }
 
-impl Applied for CreateToken {
+impl CommandHandler for CreateToken {
     fn feature_level(&self) -> u32 {
         let is_newer = self.token.role == Role::Gateway || self.token.created_by.is_some();
         match self.token.role {
@@ -169,7 +169,7 @@ impl Applied for CreateToken {
         }
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.create_token(&self.hash, &self.token)
     }
 
@@ -193,8 +193,8 @@ pub struct RevokeToken {
     pub id: String,
 }
 
-impl Applied for RevokeToken {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for RevokeToken {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.revoke_token(&self.id)
     }
 
@@ -214,12 +214,12 @@ pub struct AcceptInvitation {
     pub token: Token,
 }
 
-impl Applied for AcceptInvitation {
+impl CommandHandler for AcceptInvitation {
     fn feature_level(&self) -> u32 {
         INVITATIONS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.accept_invitation(&self.invitation, &self.hash, &self.token)
     }
 
@@ -242,12 +242,12 @@ pub struct NoteLogin {
     pub user: UserName,
 }
 
-impl Applied for NoteLogin {
+impl CommandHandler for NoteLogin {
     fn feature_level(&self) -> u32 {
         INVITATIONS_LEVEL
     }
 
-    fn apply(&self, _state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, _state: &mut State, _actor: &str) -> ApplyResult {
         Ok(vec![Event::LoggedIn])
     }
 
@@ -263,12 +263,12 @@ pub struct NoteTokenUses {
     pub used_us: BTreeMap<String, u64>,
 }
 
-impl Applied for NoteTokenUses {
+impl CommandHandler for NoteTokenUses {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         for token in state.tokens.values() {
             if let Some(used_us) = self.used_us.get(&token.id) {
                 let stored_us = state.token_uses.entry(token.id.clone()).or_default();

@@ -5,7 +5,7 @@
 
 use super::types::{Grantor, Token};
 use crate::state::State;
-use coordinator_admission::{Refusal, RefusalKind, ensure};
+use coordinator_admission::{Rejection, RejectionKind, ensure};
 use platform_spec::{INTEGRITY_LEVEL, Role, UserName, tenant_of, without_tenant};
 
 /// Maximum length of a chain of delegated tokens. Every request walks its token's chain.
@@ -14,7 +14,7 @@ const MAX_DEPTH: usize = 8;
 const MAX_DELEGATED: usize = 1_000;
 
 /// Selects tokens to treat as revoked.
-type Revoked<'a> = &'a dyn Fn(&Token) -> bool;
+type RevokedFilter<'a> = &'a dyn Fn(&Token) -> bool;
 
 impl Token {
     /// The grantor. Invitations of earlier releases name theirs only in `created_by`.
@@ -22,10 +22,10 @@ impl Token {
         if self.grantor.is_some() || self.role != Role::Invitation {
             return self.grantor.as_deref().cloned();
         }
-        let maker = self.created_by.as_deref()?;
+        let creator = self.created_by.as_deref()?;
         Some(Grantor {
-            user: UserName::new(without_tenant(maker).strip_prefix("user:")?).ok()?,
-            tenant: tenant_of(maker).unwrap_or_else(|| self.tenant.clone()),
+            user: UserName::new(without_tenant(creator).strip_prefix("user:")?).ok()?,
+            tenant: tenant_of(creator).unwrap_or_else(|| self.tenant.clone()),
             role: Role::TenantAdmin,
             parent: None,
         })
@@ -40,16 +40,16 @@ impl Token {
 
 impl State {
     /// The token with this id.
-    pub fn token(&self, id: &str) -> Result<&Token, Refusal> {
+    pub fn token(&self, id: &str) -> Result<&Token, Rejection> {
         self.token_entry(id).map(|(_, token)| token)
     }
 
     /// The token with this id, and the hash of its secret.
-    pub fn token_entry(&self, id: &str) -> Result<(&String, &Token), Refusal> {
+    pub fn token_entry(&self, id: &str) -> Result<(&String, &Token), Rejection> {
         let found = self.tokens.iter().find(|(_, token)| token.id == id);
         found.ok_or_else(|| {
-            Refusal::new(
-                RefusalKind::NotFound,
+            Rejection::new(
+                RejectionKind::NotFound,
                 format!("token {id:?} does not exist"),
             )
             .hint("see the tokens with: platform tokens list")
@@ -58,22 +58,22 @@ impl State {
 
     /// Whether a token gives access at this time.
     pub fn is_valid(&self, token: &Token, now_us: u64) -> bool {
-        token.holds(now_us) && self.is_backed(token, now_us, &|_| false)
+        token.is_active(now_us) && self.is_backed(token, now_us, &|_| false)
     }
 
     /// Whether the token's grantor, if it has one, still has the rights that it needs.
-    fn is_backed(&self, token: &Token, now_us: u64, revoked: Revoked<'_>) -> bool {
+    fn is_backed(&self, token: &Token, now_us: u64, revoked: RevokedFilter<'_>) -> bool {
         let Some(grantor) = token.granted_by() else {
             return true;
         };
         // The name may have been linked to an SSO account since the token was created.
-        if token.role.is_a_users()
+        if token.role.is_user_role()
             && grantor.user != token.user
             && self.directory.has_name(&token.user)
         {
             return false;
         }
-        let is_live = |one: &Token| one.holds(now_us) && !revoked(one);
+        let is_live = |one: &Token| one.is_active(now_us) && !revoked(one);
         let role = match &grantor.parent {
             Some(hash) => {
                 let parent = self.tokens.get(hash).filter(|one| is_live(one));
@@ -82,13 +82,13 @@ impl State {
                     .map(|one| one.role)
             }
             // Delegated tokens do not count, or they would keep each other valid.
-            None => self.role_by(&grantor.user, &grantor.tenant, now_us, &|one| {
+            None => self.role_with_filter(&grantor.user, &grantor.tenant, now_us, &|one| {
                 one.grantor.is_none() && is_live(one)
             }),
         };
-        let in_reach = self.lies_in(&token.tenant, &grantor.tenant);
+        let in_scope = self.is_in_subtree(&token.tenant, &grantor.tenant);
         role.is_some_and(|role| {
-            role == Role::PlatformAdmin || in_reach && role.includes(grantor.role)
+            role == Role::PlatformAdmin || in_scope && role.includes(grantor.role)
         })
     }
 
@@ -100,7 +100,7 @@ impl State {
     }
 
     /// Actors who may have seen the secret of this token, or of one that could create it.
-    pub(crate) fn makers_of(&self, token: &Token) -> Vec<String> {
+    pub(crate) fn creators_of(&self, token: &Token) -> Vec<String> {
         let mut tokens: Vec<&Token> = self.token_chain(token).collect();
         if let Some(root) = tokens.last().copied().and_then(|one| one.grantor.as_ref()) {
             let own = self.tokens_of(&root.user);
@@ -113,11 +113,11 @@ impl State {
     }
 
     /// Ids of the `revoked` tokens, and of those that `user` has delegated and cannot back without them.
-    pub fn tokens_ending_with(
+    pub fn tokens_revoked_with(
         &self,
         user: &UserName,
         now_us: u64,
-        revoked: Revoked<'_>,
+        revoked: RevokedFilter<'_>,
     ) -> Vec<String> {
         let is_orphan = |token: &Token| {
             let mut grantors = self.token_chain(token).filter_map(Token::granted_by);
@@ -137,14 +137,14 @@ impl State {
     /// Revokes the tokens that this user has delegated and no longer backs.
     pub(crate) fn revoke_orphans(&mut self, user: &UserName) {
         if self.rules() >= INTEGRITY_LEVEL {
-            let orphans = self.tokens_ending_with(user, self.time_us, &|_| false);
+            let orphans = self.tokens_revoked_with(user, self.time_us, &|_| false);
             self.revoke_tokens(&orphans);
         }
     }
 
     /// Checks a new token. Logs of earlier releases have no grantors, so all of their tokens pass.
-    pub(super) fn check_delegation(&self, token: &Token) -> Result<(), Refusal> {
-        if token.role.is_a_users() {
+    pub(super) fn check_delegation(&self, token: &Token) -> Result<(), Rejection> {
+        if token.role.is_user_role() {
             self.check_user_name(token)?;
         }
         let Some(grantor) = &token.grantor else {
@@ -152,21 +152,24 @@ impl State {
         };
         let user = &grantor.user;
         ensure(self.is_backed(token, self.time_us, &|_| false), || {
-            Refusal::refused(format!("{user} no longer has the rights for this token"))
+            Rejection::refused(format!("{user} no longer has the rights for this token"))
         })?;
         ensure(self.token_chain(token).count() <= MAX_DEPTH, || {
-            Refusal::refused(format!(
+            Rejection::refused(format!(
                 "your token was delegated {MAX_DEPTH} times, which is the limit"
             ))
             .hint("use the token that you first logged in with")
         })?;
-        let live = self.tokens.values().filter(|one| one.holds(self.time_us));
+        let live = self
+            .tokens
+            .values()
+            .filter(|one| one.is_active(self.time_us));
         let grantors = live.filter_map(|one| one.grantor.as_ref());
         let count = grantors
             .filter(|one| one.user == *user && one.tenant == grantor.tenant)
             .count();
         ensure(count < MAX_DELEGATED, || {
-            Refusal::refused(format!(
+            Rejection::refused(format!(
                 "{user} has created {count} valid tokens, which is the limit"
             ))
             .hint("revoke those that are not in use: platform tokens list")
@@ -174,12 +177,12 @@ impl State {
     }
 
     /// Rejects a token by which one person could act as another.
-    fn check_user_name(&self, token: &Token) -> Result<(), Refusal> {
+    fn check_user_name(&self, token: &Token) -> Result<(), Rejection> {
         let (name, grantor) = (&token.user, token.grantor.as_deref());
         if grantor.is_some_and(|one| one.user == *name && one.tenant == token.tenant) {
             return Ok(());
         }
-        let taken = |message: String| Refusal::new(RefusalKind::Conflict, message);
+        let taken = |message: String| Rejection::new(RejectionKind::Conflict, message);
         for known in self
             .tokens_of(name)
             .filter(|one| one.tenant == token.tenant && !one.revoked)
@@ -198,16 +201,16 @@ impl State {
         let Some(grantor) = grantor else {
             return Ok(());
         };
-        let mut namesakes = self.tokens_of(name);
+        let mut same_name = self.tokens_of(name);
         let is_free = if grantor.role == Role::TenantAdmin {
             // Runs and schedules get rights by their user's name.
-            namesakes.all(|one| one.role != Role::PlatformAdmin)
+            same_name.all(|one| one.role != Role::PlatformAdmin)
         } else {
             let is_service = |one: &Token| {
                 let mut owners = self.token_chain(one).filter_map(Token::service_owner);
                 owners.any(|owner| *owner == grantor.user || one.tenant != token.tenant)
             };
-            namesakes.all(is_service) && !self.roster.people.contains_key(name)
+            same_name.all(is_service) && !self.roster.people.contains_key(name)
         };
         ensure(is_free && !self.directory.has_name(name), || {
             taken(format!("the name {name} belongs to another user"))

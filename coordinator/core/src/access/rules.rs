@@ -1,19 +1,19 @@
 //! Creates and revokes tokens, and accepts invitations.
 
 use super::types::Token;
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{INTEGRITY_LEVEL, Role};
 
 impl State {
-    pub(super) fn create_token(&mut self, hash: &str, token: &Token) -> Outcome {
-        self.surroundings(&token.tenant)?;
-        self.check_token_of_account(token)?;
+    pub(super) fn create_token(&mut self, hash: &str, token: &Token) -> ApplyResult {
+        self.admission_context(&token.tenant)?;
+        self.check_account_token(token)?;
         self.check_delegation(token)?;
         if self.tokens.contains_key(hash) || self.tokens.values().any(|known| known.id == token.id)
         {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("token {} exists already", token.id),
             ));
         }
@@ -31,16 +31,18 @@ impl State {
         invitation: &str,
         hash: &str,
         token: &Token,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let mut known = self.tokens.values();
         let invitation = known.find(|known| {
-            known.id == invitation && known.role == Role::Invitation && known.holds(self.time_us)
+            known.id == invitation
+                && known.role == Role::Invitation
+                && known.is_active(self.time_us)
         });
         let invitation = invitation
             .filter(|one| self.rules() < INTEGRITY_LEVEL || self.is_valid(one, self.time_us));
         let Some(invitation) = invitation else {
             return Err(
-                Refusal::new(RefusalKind::NotFound, "the invitation has ended")
+                Rejection::new(RejectionKind::NotFound, "the invitation has ended")
                     .hint("ask your team for a new one: platform invite"),
             );
         };
@@ -48,12 +50,12 @@ impl State {
             |known: &Token| known.user == token.user && known.tenant == invitation.tenant;
         if self.directory.has_name(&token.user) {
             let taken = format!("{} signs on through the provider", token.user);
-            return Err(Refusal::new(RefusalKind::Conflict, taken)
+            return Err(Rejection::new(RejectionKind::Conflict, taken)
                 .hint("choose another name with --user; if it is you: platform login"));
         }
         if self.tokens.values().any(is_taken) {
             let taken = format!("{} has a user {} already", invitation.tenant, token.user);
-            return Err(Refusal::new(RefusalKind::Conflict, taken).hint(
+            return Err(Rejection::new(RejectionKind::Conflict, taken).hint(
                 "choose another name with --user; if it is you, ask an administrator for a token",
             ));
         }
@@ -66,7 +68,7 @@ impl State {
         self.create_token(hash, &token)
     }
 
-    pub(super) fn revoke_token(&mut self, id: &str) -> Outcome {
+    pub(super) fn revoke_token(&mut self, id: &str) -> ApplyResult {
         let user = self.token(id)?.user.clone();
         self.revoke_tokens(&[id.to_owned()]);
         self.revoke_orphans(&user);

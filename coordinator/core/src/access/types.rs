@@ -43,7 +43,7 @@ pub struct Grantor {
 
 impl Token {
     /// Whether it is neither revoked nor expired. `State::is_valid` also checks its grantor.
-    pub fn holds(&self, now_us: u64) -> bool {
+    pub fn is_active(&self, now_us: u64) -> bool {
         !self.revoked && self.expires_us.is_none_or(|end| end > now_us)
     }
 }

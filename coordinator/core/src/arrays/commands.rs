@@ -1,7 +1,7 @@
 //! What is asked of arrays of runs.
 
-use crate::audit::{Record, of_spec};
-use crate::state::{Applied, Event, Outcome, State};
+use crate::audit::{Record, spec_record};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{ArrayId, ArrayRequest, Role, TenantName, UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 
@@ -21,12 +21,12 @@ pub struct SubmitArray {
     pub role: Option<Role>,
 }
 
-impl Applied for SubmitArray {
+impl CommandHandler for SubmitArray {
     fn feature_level(&self) -> u32 {
         self.spec.feature_level()
     }
 
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         state.submit_array(
             &self.spec,
             &self.request,
@@ -49,7 +49,7 @@ impl Applied for SubmitArray {
 
     fn record(&self, _state: &State) -> Record {
         let indexes = self.request.indexes.iter().map(ToString::to_string);
-        of_spec(&self.spec, &self.tenant, &self.user, self.role)
+        spec_record(&self.spec, &self.tenant, &self.user, self.role)
             .with("indexes", &indexes.collect::<Vec<_>>().join(","))
             .with("most_alive", &self.request.most_alive)
             .with("parameters", &self.request.parameters.len())
@@ -65,8 +65,8 @@ pub struct CancelArray {
     pub reason: Option<String>,
 }
 
-impl Applied for CancelArray {
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+impl CommandHandler for CancelArray {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         state.cancel_array(self.array, actor, self.reason.as_ref())
     }
 

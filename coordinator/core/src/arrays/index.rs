@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// How far an array is.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ArrayLine {
+pub struct ArrayProgress {
     /// Elements that wait for others of it, or for what the array follows; first to last.
     pub(super) held: BTreeSet<RunId>,
     /// Elements that are queued or alive.
@@ -23,7 +23,7 @@ pub struct ArrayLine {
     pub(super) gpu_milli_us: u128,
 }
 
-impl ArrayLine {
+impl ArrayProgress {
     /// Elements that are held.
     pub fn held(&self) -> &BTreeSet<RunId> {
         &self.held
@@ -55,12 +55,12 @@ impl ArrayLine {
     }
 
     /// Whether every element has ended.
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.held.is_empty() && self.released == 0
     }
 
     /// Whether it can never be a success any more.
-    pub fn is_spoilt(&self) -> bool {
+    pub fn has_failures(&self) -> bool {
         self.failed + self.cancelled > 0
     }
 

@@ -5,16 +5,16 @@
 //! proposes: only what is queued can be placed. The lines are derived from the runs:
 //! [`State::reindex`] makes them anew.
 
-use super::index::ArrayLine;
+use super::index::ArrayProgress;
 use super::types::Array;
 use crate::costs;
-use crate::runs::{Cancellation, Run, RunOutcome, RunPhase, StopReason, home};
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::runs::Admitted;
+use crate::runs::{Cancellation, Run, RunOutcome, RunPhase, StopReason, home_tenant};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::runs::AdmittedRun;
 use coordinator_admission::runs::arrays::{self, Elements};
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{
-    ArrayId, ArrayRequest, Element, LedgerRow, Role, RunId, Submission, TenantName, UserName,
+    ArrayElement, ArrayId, ArrayRequest, LedgerRow, Role, RunId, Submission, TenantName, UserName,
     WorkloadSpec,
 };
 use std::collections::BTreeMap;
@@ -27,8 +27,8 @@ impl State {
     }
 
     /// How far an array is.
-    pub fn array_line(&self, array: ArrayId) -> Option<&ArrayLine> {
-        self.derived.array_lines.get(&array)
+    pub fn array_progress(&self, array: ArrayId) -> Option<&ArrayProgress> {
+        self.derived.array_progress.get(&array)
     }
 
     /// The elements of an array, first to last.
@@ -51,7 +51,7 @@ impl State {
         role: Option<Role>,
         spec: WorkloadSpec,
         request: &ArrayRequest,
-    ) -> Result<(Admitted, Elements), Refusal> {
+    ) -> Result<(AdmittedRun, Elements), Rejection> {
         let elements = arrays::elements(request)?;
         let admitted = self.admit(tenant, role, spec)?;
         arrays::check_size(&admitted.spec, &elements)?;
@@ -66,23 +66,23 @@ impl State {
         user: &UserName,
         role: Option<Role>,
         actor: &str,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let charged = spec.tenant.clone().unwrap_or_else(|| tenant.clone());
-        let home = home(actor, tenant, &charged);
+        let home = home_tenant(actor, tenant, &charged);
         let (admitted, elements) = self.admit_array(&charged, role, spec.clone(), request)?;
         let id = ArrayId(self.next_run);
         let spec = Arc::new(admitted.spec);
-        let mut line = ArrayLine::default();
+        let mut progress = ArrayProgress::default();
         let size = u32::try_from(elements.len()).unwrap_or(u32::MAX);
         for (index, parameters) in elements {
-            let element = Element {
+            let element = ArrayElement {
                 array: id,
                 index,
                 parameters,
             };
             let run = self.new_run(spec.clone(), &charged, user, Some(element));
-            self.note_home(run, home.clone());
-            line.held.insert(run);
+            self.set_home_tenant(run, home.clone());
+            progress.held.insert(run);
         }
         self.arrays.insert(
             id,
@@ -95,8 +95,8 @@ impl State {
                 home,
             },
         );
-        self.derived.array_lines.insert(id, line);
-        if !self.file_under_awaited(Submission::Array(id), &spec) {
+        self.derived.array_progress.insert(id, progress);
+        if !self.register_dependent(Submission::Array(id), &spec) {
             self.release_elements(id);
         }
         Ok(vec![Event::ArraySubmitted {
@@ -111,17 +111,17 @@ impl State {
         let Some(array) = self.arrays.get(&id) else {
             return released;
         };
-        let most = array.most_alive.unwrap_or(u32::MAX);
-        if self.is_array_following(array) {
+        let limit = array.most_alive.unwrap_or(u32::MAX);
+        if self.array_awaits_dependencies(array) {
             return released;
         }
-        let Some(line) = self.derived.array_lines.get_mut(&id) else {
+        let Some(progress) = self.derived.array_progress.get_mut(&id) else {
             return released;
         };
-        while line.released < most
-            && let Some(element) = line.held.pop_first()
+        while progress.released < limit
+            && let Some(element) = progress.held.pop_first()
         {
-            line.released += 1;
+            progress.released += 1;
             released.push(element);
         }
         for element in &released {
@@ -132,18 +132,18 @@ impl State {
 
     /// Whether an array waits for what it follows. Asked of its first held element, for they all
     /// follow the same.
-    pub fn is_array_following(&self, array: &Array) -> bool {
+    pub fn array_awaits_dependencies(&self, array: &Array) -> bool {
         self.derived
-            .array_lines
+            .array_progress
             .get(&array.id)
-            .and_then(|line| line.held.first())
+            .and_then(|progress| progress.held.first())
             .and_then(|first| self.runs.get(first))
-            .is_some_and(|run| self.awaited_by(&run.spec).next().is_some())
+            .is_some_and(|run| self.unmet_dependencies(&run.spec).next().is_some())
     }
 
     /// An element has ended, and was counted among those released until now: the next takes its place.
     /// Says what of the array has ended or can never be a success any more.
-    pub(crate) fn settle_element(&mut self, id: RunId) -> (Vec<Event>, Option<ArrayId>) {
+    pub(crate) fn on_element_ended(&mut self, id: RunId) -> (Vec<Event>, Option<ArrayId>) {
         let Some((array, outcome, at_us)) = self.runs.get(&id).and_then(|run| match &run.phase {
             RunPhase::Ended { outcome, at_us } => {
                 Some((run.element.as_ref()?.array, outcome.clone(), *at_us))
@@ -152,21 +152,21 @@ impl State {
         }) else {
             return (Vec::new(), None);
         };
-        let Some(line) = self.derived.array_lines.get_mut(&array) else {
+        let Some(progress) = self.derived.array_progress.get_mut(&array) else {
             return (Vec::new(), None);
         };
-        let was_spoilt = line.is_spoilt();
+        let had_failures = progress.has_failures();
         // One that was held has not been released.
-        let none_is_held = if line.held.remove(&id) {
-            line.held.is_empty()
+        let none_is_held = if progress.held.remove(&id) {
+            progress.held.is_empty()
         } else {
-            line.released = line.released.saturating_sub(1);
+            progress.released = progress.released.saturating_sub(1);
             false
         };
-        line.count_end(&outcome, 1, at_us);
-        let tell = line.is_over() || line.is_spoilt() != was_spoilt;
+        progress.count_end(&outcome, 1, at_us);
+        let should_notify = progress.is_finished() || progress.has_failures() != had_failures;
         if none_is_held && let Some(spec) = self.runs.get(&id).map(|run| run.spec.clone()) {
-            self.forget_follower(Submission::Array(array), &spec);
+            self.unregister_dependent(Submission::Array(array), &spec);
         }
         let events = self
             .release_elements(array)
@@ -177,7 +177,7 @@ impl State {
                 warnings: Vec::new(),
             })
             .collect();
-        (events, tell.then_some(array))
+        (events, should_notify.then_some(array))
     }
 
     pub(super) fn cancel_array(
@@ -185,18 +185,18 @@ impl State {
         id: ArrayId,
         by: &str,
         reason: Option<&String>,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let Some(array) = self.arrays.get(&id).cloned() else {
             return Err(unknown_array(id));
         };
         if self
             .derived
-            .array_lines
+            .array_progress
             .get(&id)
-            .is_some_and(ArrayLine::is_over)
+            .is_some_and(ArrayProgress::is_finished)
         {
             return Err(
-                Refusal::new(RefusalKind::Conflict, format!("{id} has already ended"))
+                Rejection::new(RejectionKind::Conflict, format!("{id} has already ended"))
                     .hint(format!("see how with: platform runs list --array {id}")),
             );
         }
@@ -204,8 +204,8 @@ impl State {
             by: by.to_owned(),
             reason: reason.cloned(),
         };
-        let mut told = self.end_waiting_elements(&array, &cancellation);
-        told.push(Submission::Array(id));
+        let mut ended = self.end_waiting_elements(&array, &cancellation);
+        ended.push(Submission::Array(id));
         let active: Vec<RunId> = self.derived.active.range(array.runs()).copied().collect();
         let mut events = vec![Event::ArrayChanged { array: id }];
         for element in active {
@@ -214,7 +214,7 @@ impl State {
             }
             events.extend(self.stop_attempt(element, StopReason::Cancelled));
         }
-        events.extend(self.tell_followers(told));
+        events.extend(self.resolve_dependents(ended));
         Ok(events)
     }
 
@@ -231,24 +231,24 @@ impl State {
             .collect();
         let held = self
             .derived
-            .array_lines
+            .array_progress
             .get(&array.id)
-            .map_or(0, |line| line.held.len());
+            .map_or(0, |progress| progress.held.len());
         if let Some(first) = self.runs.get(&array.id.first_run()) {
             let spec = first.spec.clone();
-            self.forget_follower(Submission::Array(array.id), &spec);
+            self.unregister_dependent(Submission::Array(array.id), &spec);
         }
         for id in &waiting {
-            self.end_waiting(*id, cancellation.clone());
+            self.cancel_waiting(*id, cancellation.clone());
         }
         let queued = u32::try_from(waiting.len().saturating_sub(held)).unwrap_or(u32::MAX);
         let time_us = self.time_us;
-        if let Some(line) = self.derived.array_lines.get_mut(&array.id) {
-            line.held.clear();
-            line.released = line.released.saturating_sub(queued);
+        if let Some(progress) = self.derived.array_progress.get_mut(&array.id) {
+            progress.held.clear();
+            progress.released = progress.released.saturating_sub(queued);
             let count = u32::try_from(waiting.len()).unwrap_or(u32::MAX);
             if count > 0 {
-                line.count_end(&RunOutcome::Cancelled, count, time_us);
+                progress.count_end(&RunOutcome::Cancelled, count, time_us);
             }
         }
         waiting.into_iter().map(Submission::Run).collect()
@@ -256,23 +256,23 @@ impl State {
 
     /// What a member of an element held has been given back.
     pub(crate) fn count_element_cost(&mut self, id: RunId, rows: &[LedgerRow]) {
-        let line = self
+        let progress = self
             .runs
             .get(&id)
             .and_then(|run| run.element.as_ref())
-            .and_then(|element| self.derived.array_lines.get_mut(&element.array));
-        if let Some(line) = line {
-            line.cost_micro += rows.iter().map(LedgerRow::cost_micro).sum::<u64>();
-            line.gpu_milli_us += rows.iter().map(LedgerRow::gpu_milli_us).sum::<u128>();
+            .and_then(|element| self.derived.array_progress.get_mut(&element.array));
+        if let Some(progress) = progress {
+            progress.cost_micro += rows.iter().map(LedgerRow::cost_micro).sum::<u64>();
+            progress.gpu_milli_us += rows.iter().map(LedgerRow::gpu_milli_us).sum::<u128>();
         }
     }
 
     /// Makes the lines anew from the runs, and lets elements share their specification again: it is
     /// stored with each of them.
     pub(crate) fn reindex_arrays(&mut self) {
-        self.derived.array_lines.clear();
+        self.derived.array_progress.clear();
         for array in self.arrays.values() {
-            let mut line = ArrayLine::default();
+            let mut progress = ArrayProgress::default();
             let mut shared: Option<Arc<WorkloadSpec>> = None;
             for (id, run) in self.runs.range_mut(array.runs()) {
                 match &shared {
@@ -284,73 +284,76 @@ impl State {
                 }
                 match &run.phase {
                     RunPhase::Held => {
-                        line.held.insert(*id);
+                        progress.held.insert(*id);
                     }
-                    RunPhase::Queued | RunPhase::Active => line.released += 1,
-                    RunPhase::Ended { outcome, at_us } => line.count_end(outcome, 1, *at_us),
+                    RunPhase::Queued | RunPhase::Active => progress.released += 1,
+                    RunPhase::Ended { outcome, at_us } => progress.count_end(outcome, 1, *at_us),
                 }
                 for row in costs::closed_ledger_rows(run) {
-                    line.cost_micro += row.cost_micro();
-                    line.gpu_milli_us += row.gpu_milli_us();
+                    progress.cost_micro += row.cost_micro();
+                    progress.gpu_milli_us += row.gpu_milli_us();
                 }
             }
-            self.derived.array_lines.insert(array.id, line);
+            self.derived.array_progress.insert(array.id, progress);
         }
         let held: Vec<(ArrayId, Arc<WorkloadSpec>)> = self
             .derived
-            .array_lines
+            .array_progress
             .iter()
-            .filter_map(|(id, line)| Some((*id, self.runs.get(line.held.first()?)?.spec.clone())))
+            .filter_map(|(id, progress)| {
+                Some((*id, self.runs.get(progress.held.first()?)?.spec.clone()))
+            })
             .collect();
         for (id, spec) in held {
-            self.file_under_awaited(Submission::Array(id), &spec);
+            self.register_dependent(Submission::Array(id), &spec);
         }
     }
 
     /// I6: no array has more at once than it may, holds any for nothing, or counts wrongly.
     /// `fresh` is this state with what is derived made anew.
-    pub(crate) fn arrays_keep_to_their_caps(&self, fresh: &Self) -> Vec<String> {
-        let mut wrong = self.arrays_that_do_not_hold();
-        if fresh.derived.array_lines != self.derived.array_lines {
-            wrong.push(format!(
+    pub(crate) fn check_array_invariants(&self, fresh: &Self) -> Vec<String> {
+        let mut violations = self.array_violations();
+        if fresh.derived.array_progress != self.derived.array_progress {
+            violations.push(format!(
                 "{:?} counted, {:?} are",
-                self.derived.array_lines, fresh.derived.array_lines
+                self.derived.array_progress, fresh.derived.array_progress
             ));
         }
-        wrong
+        violations
     }
 
-    fn arrays_that_do_not_hold(&self) -> Vec<String> {
-        let mut wrong = Vec::new();
+    fn array_violations(&self) -> Vec<String> {
+        let mut violations = Vec::new();
         for (id, array) in &self.arrays {
-            let Some(line) = self.derived.array_lines.get(id) else {
-                wrong.push(format!("{id} has no line"));
+            let Some(progress) = self.derived.array_progress.get(id) else {
+                violations.push(format!("{id} has no line"));
                 continue;
             };
-            let most = array.most_alive.unwrap_or(u32::MAX);
+            let limit = array.most_alive.unwrap_or(u32::MAX);
             let alive = self.active_elements(array).count();
-            if line.released > most || alive > most as usize {
-                wrong.push(format!(
-                    "{id}: {} released and {alive} alive of {most} at once",
-                    line.released
+            if progress.released > limit || alive > limit as usize {
+                violations.push(format!(
+                    "{id}: {} released and {alive} alive of {limit} at once",
+                    progress.released
                 ));
             }
-            let held_for_nothing =
-                !line.held.is_empty() && line.released < most && !self.is_array_following(array);
-            if held_for_nothing {
-                wrong.push(format!("{id}: {:?} are held for nothing", line.held));
+            let held_needlessly = !progress.held.is_empty()
+                && progress.released < limit
+                && !self.array_awaits_dependencies(array);
+            if held_needlessly {
+                violations.push(format!("{id}: {:?} are held for nothing", progress.held));
             }
             for run in self.elements(array) {
                 if run.element.as_ref().map(|element| element.array) != Some(*id) {
-                    wrong.push(format!("{} is no element of {id}", run.id));
+                    violations.push(format!("{} is no element of {id}", run.id));
                 }
             }
         }
-        wrong
+        violations
     }
 }
 
-fn unknown_array(id: ArrayId) -> Refusal {
-    Refusal::new(RefusalKind::NotFound, format!("{id} does not exist"))
+fn unknown_array(id: ArrayId) -> Rejection {
+    Rejection::new(RejectionKind::NotFound, format!("{id} does not exist"))
         .hint("see the arrays with: platform runs list")
 }

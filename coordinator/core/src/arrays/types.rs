@@ -24,7 +24,7 @@ pub struct Array {
 
 impl Array {
     /// The tenant of who submitted it.
-    pub fn users_tenant(&self) -> &TenantName {
+    pub fn submitter_tenant(&self) -> &TenantName {
         self.home.as_ref().unwrap_or(&self.tenant)
     }
 

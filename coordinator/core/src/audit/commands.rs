@@ -1,7 +1,7 @@
 //! Audit entries for changes to the tracking database, whose content is not part of the replicated state.
 
 use super::record::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::INTEGRITY_LEVEL;
 use serde::{Deserialize, Serialize};
 
@@ -16,12 +16,12 @@ pub struct AuditChange {
     pub details: Vec<(String, String)>,
 }
 
-impl Applied for AuditChange {
+impl CommandHandler for AuditChange {
     fn feature_level(&self) -> u32 {
         INTEGRITY_LEVEL
     }
 
-    fn apply(&self, _state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, _state: &mut State, _actor: &str) -> ApplyResult {
         Ok(vec![Event::ChangeAudited])
     }
 

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// Longest detail: a batch of reports names its members until here.
-const LONGEST_DETAIL: usize = 2_000;
+const MAX_DETAIL_BYTES: usize = 2_000;
 
 fn submit_detail(
     text: &mut String,
@@ -108,7 +108,7 @@ fn serving_text(policy: &ServingPolicy) -> String {
         staging_sleeps_after_ms: u64,
         images: &'a BTreeMap<String, String>,
     }
-    let then = ServingPolicy {
+    let legacy = ServingPolicy {
         replicas: policy.replicas,
         most_replicas: policy.most_replicas,
         gpus: policy.gpus,
@@ -120,7 +120,7 @@ fn serving_text(policy: &ServingPolicy) -> String {
         staging_sleeps_after_ms: policy.staging_sleeps_after_ms,
         images: &policy.images,
     };
-    format!("{then:?}")
+    format!("{legacy:?}")
 }
 
 /// The detail of an entry about this command.
@@ -340,8 +340,8 @@ pub(crate) fn detail(command: &Command) -> String {
         _ => Ok(()),
     };
     assert!(written.is_ok(), "writing to a string does not fail");
-    if text.len() > LONGEST_DETAIL {
-        let mut end = LONGEST_DETAIL;
+    if text.len() > MAX_DETAIL_BYTES {
+        let mut end = MAX_DETAIL_BYTES;
         while !text.is_char_boundary(end) {
             end -= 1;
         }
@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_keeps_the_text_that_earlier_releases_gave_it() {
+    fn policy_text_matches_earlier_releases() {
         let mut policy = Policy::default();
         insta::assert_snapshot!("first_policy", policy_text(&policy));
         policy.serving.replicas = 3;

@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Items of a list that an entry names; a plan may place thousands of runs.
-const MOST_LISTED: usize = 50;
+const MAX_LIST_ITEMS: usize = 50;
 
 /// Named values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -27,7 +27,7 @@ impl Record {
     #[must_use]
     pub fn with_list<T: Serialize>(self, name: &str, items: impl IntoIterator<Item = T>) -> Self {
         let mut items = items.into_iter();
-        let first: Vec<T> = items.by_ref().take(MOST_LISTED).collect();
+        let first: Vec<T> = items.by_ref().take(MAX_LIST_ITEMS).collect();
         let more = Some(items.count()).filter(|more| *more > 0);
         self.with(name, &first).with("more", &more)
     }
@@ -110,12 +110,12 @@ fn collect_leaves(path: String, value: Value, leaves: &mut BTreeMap<String, Valu
 }
 
 /// A release as the audit names it.
-pub(crate) fn release(model: &ModelName, version: u64) -> String {
+pub(crate) fn release_subject(model: &ModelName, version: u64) -> String {
     format!("{model}/v{version}")
 }
 
 /// What the audit says of a submitted run. Its command may hold secrets, and is left out.
-pub(crate) fn of_spec(
+pub(crate) fn spec_record(
     spec: &WorkloadSpec,
     tenant: &TenantName,
     user: &UserName,
@@ -145,12 +145,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_leaves_out_what_is_empty_and_counts_what_it_does_not_list() {
+    fn omits_empty_values_and_truncates_lists() {
         assert_eq!(Record::default().with("reason", "").into_text(), "");
-        let nobody: Option<u32> = None;
+        let no_user: Option<u32> = None;
         let record = Record::default()
             .with("reason", "a \"fan\"")
-            .with("user", &nobody)
+            .with("user", &no_user)
             .with_list("runs", 0..52);
         let text = record.into_text();
         assert!(
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn of_settings_only_those_are_told_that_changed() {
+    fn records_only_changed_settings() {
         let settings = |replicas: u32, caps: &[(&str, u32)]| {
             serde_json::json!({
                 "serving": {"replicas": replicas, "gpus": 1},

@@ -2,7 +2,7 @@
 
 use super::types::Budget;
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use serde::{Deserialize, Serialize};
 
 /// Create a budget, or replace the one of its name; the state sets `created_us`.
@@ -12,8 +12,8 @@ pub struct SetBudget {
     pub budget: Box<Budget>,
 }
 
-impl Applied for SetBudget {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for SetBudget {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.set_budget(&self.budget)
     }
 
@@ -38,8 +38,8 @@ pub struct RemoveBudget {
     pub name: String,
 }
 
-impl Applied for RemoveBudget {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for RemoveBudget {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.remove_budget(&self.name)
     }
 

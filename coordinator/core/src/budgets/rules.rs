@@ -5,17 +5,17 @@
 //! set, a tenant moves or the time zone changes. What happens at a moment (a warning, the amount, the end of a period) is
 //! found by its moment and goes to the audit once.
 
-use super::types::{Budget, BudgetAccount, BudgetMeter, BudgetMoment, BudgetScope, charge_micro};
+use super::types::{Budget, BudgetAccount, BudgetEvent, BudgetMeter, BudgetScope, charge_micro};
 use super::validation;
 use crate::audit::Record;
 use crate::runs::{Run, RunPhase};
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::quotas::tenant_and_above;
-use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{MemberKey, RunId, TenantName, WorkloadSpec};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::quotas::tenant_and_ancestors;
+use coordinator_admission::{Rejection, RejectionKind};
+use platform_spec::{RankKey, RunId, TenantName, WorkloadSpec};
 
 /// Budgets in all: every team of a large company, for itself and for its projects.
-const MOST_BUDGETS: usize = 1_000;
+const MAX_BUDGETS: usize = 1_000;
 /// Who stands in the audit for what happens by itself.
 const ACTOR: &str = "budgets";
 
@@ -26,7 +26,7 @@ impl State {
     }
 
     /// The budget of this name.
-    pub fn budget(&self, name: &str) -> Result<&BudgetAccount, Refusal> {
+    pub fn budget(&self, name: &str) -> Result<&BudgetAccount, Rejection> {
         self.budgets
             .accounts
             .get(name)
@@ -40,44 +40,45 @@ impl State {
         tenant: &'a TenantName,
         spec: &'a WorkloadSpec,
     ) -> impl Iterator<Item = &'a BudgetAccount> {
-        let draws = !self.budgets.accounts.is_empty() && spec.gpu_milli() > 0;
-        let above = draws.then(|| tenant_and_above(&self.tenants, tenant));
-        let of_tenants = above
+        let is_charged = !self.budgets.accounts.is_empty() && spec.gpu_milli() > 0;
+        let ancestors = is_charged.then(|| tenant_and_ancestors(&self.tenants, tenant));
+        let by_tenant = ancestors
             .into_iter()
             .flatten()
             .filter_map(|tenant| self.budgets.of_tenants.get(&tenant.name));
-        let tags = draws.then_some(&spec.tags);
-        let of_tags = tags
+        let tags = is_charged.then_some(&spec.tags);
+        let by_tag = tags
             .into_iter()
             .flatten()
             .filter_map(|(key, value)| self.budgets.of_tags.get(key)?.get(value));
-        of_tenants
-            .chain(of_tags)
+        by_tenant
+            .chain(by_tag)
             .flatten()
             .filter_map(|name| self.budgets.accounts.get(name))
     }
 
     /// Whether a spent budget keeps every run with devices of this tenant from starting.
-    pub fn is_tenant_stopped(&self, tenant: &TenantName) -> bool {
+    pub fn is_tenant_budget_blocked(&self, tenant: &TenantName) -> bool {
         !self.budgets.accounts.is_empty()
-            && tenant_and_above(&self.tenants, tenant)
+            && tenant_and_ancestors(&self.tenants, tenant)
                 .filter_map(|tenant| self.budgets.of_tenants.get(&tenant.name))
                 .flatten()
                 .filter_map(|name| self.budgets.accounts.get(name))
-                .any(BudgetAccount::stops)
+                .any(BudgetAccount::blocks_runs)
     }
 
     /// Whether a spent budget keeps a run from starting (I13).
-    pub fn is_stopped(&self, tenant: &TenantName, spec: &WorkloadSpec) -> bool {
-        self.budgets_of(tenant, spec).any(BudgetAccount::stops)
+    pub fn is_budget_blocked(&self, tenant: &TenantName, spec: &WorkloadSpec) -> bool {
+        self.budgets_of(tenant, spec)
+            .any(BudgetAccount::blocks_runs)
     }
 
     /// What a spent budget answers a run that it keeps from starting.
-    pub fn stopped_by(&self, tenant: &TenantName, spec: &WorkloadSpec) -> Option<Refusal> {
+    pub fn budget_rejection(&self, tenant: &TenantName, spec: &WorkloadSpec) -> Option<Rejection> {
         let account = self
             .budgets_of(tenant, spec)
-            .find(|account| account.stops())?;
-        Some(validation::refusal(
+            .find(|account| account.blocks_runs())?;
+        Some(validation::rejection(
             &account.budget,
             &account.meter,
             self.time_us,
@@ -96,15 +97,15 @@ impl State {
     }
 
     /// From now on that much less, and more, is charged each microsecond for a run.
-    pub(crate) fn count_charge(
+    pub(crate) fn update_charge_rate(
         &mut self,
         tenant: &TenantName,
         spec: &WorkloadSpec,
         at_us: u64,
-        less: u128,
-        more: u128,
+        removed_rate: u128,
+        added_rate: u128,
     ) {
-        if less == more {
+        if removed_rate == added_rate {
             return;
         }
         let names: Vec<String> = self
@@ -113,7 +114,7 @@ impl State {
             .collect();
         for name in names {
             if let Some(account) = self.budgets.accounts.get_mut(&name) {
-                account.meter.change_rate(at_us, less, more);
+                account.meter.change_rate(at_us, removed_rate, added_rate);
             }
             self.budgets.reschedule(&name);
         }
@@ -121,7 +122,7 @@ impl State {
 
     /// Takes back what budgets have counted for a member of a last attempt between two moments, in which it held nothing:
     /// that became known only now.
-    pub(crate) fn take_back(&mut self, key: MemberKey, from_us: u64, until_us: u64) {
+    pub(crate) fn refund_budgets(&mut self, key: RankKey, from_us: u64, until_us: u64) {
         let Some(run) = self.runs.get(&key.run) else {
             return;
         };
@@ -142,7 +143,7 @@ impl State {
                 let charge = devices
                     .map(|grant| grant.charged(attempt.placed_us, since_us, until_us))
                     .sum();
-                meter.take_back(budget, self.time_us, charge);
+                meter.refund(budget, self.time_us, charge);
             }
             self.budgets.reschedule(&name);
         }
@@ -150,7 +151,7 @@ impl State {
 
     /// Lets happen what was due by a moment, each in its own order, and tells the audit.
     pub(crate) fn settle_budgets(&mut self, until_us: u64) {
-        let audits_records = self.audits_records();
+        let audits_records = self.uses_json_audit();
         while let Some((due_us, name)) = self.budgets.due.first().cloned()
             && due_us <= until_us
         {
@@ -158,16 +159,16 @@ impl State {
                 return;
             };
             let (budget, meter) = (&account.budget, &mut account.meter);
-            let action = match meter.next(budget) {
-                Some((_, BudgetMoment::Warns)) => {
+            let action = match meter.next_event(budget) {
+                Some((_, BudgetEvent::Warning)) => {
                     meter.warned = true;
                     Some("budget.warn")
                 }
-                Some((_, BudgetMoment::Reached)) => {
+                Some((_, BudgetEvent::Reached)) => {
                     meter.reached = true;
                     Some("budget.reached")
                 }
-                Some((_, BudgetMoment::PeriodEnds)) => {
+                Some((_, BudgetEvent::PeriodEnd)) => {
                     meter.begin_period(budget, &self.policy.time_zone, until_us);
                     None
                 }
@@ -200,14 +201,14 @@ impl State {
         }
     }
 
-    pub(super) fn set_budget(&mut self, wanted: &Budget) -> Outcome {
-        let account = self.budget_to_be(wanted)?;
+    pub(super) fn set_budget(&mut self, requested: &Budget) -> ApplyResult {
+        let account = self.preview_budget(requested)?;
         self.budgets.insert(account);
         self.settle_budgets(self.time_us);
         Ok(vec![Event::SettingsChanged])
     }
 
-    pub(super) fn remove_budget(&mut self, name: &str) -> Outcome {
+    pub(super) fn remove_budget(&mut self, name: &str) -> ApplyResult {
         if self.budgets.remove(name).is_none() {
             return Err(self.unknown_budget(name));
         }
@@ -215,7 +216,7 @@ impl State {
     }
 
     /// A tenant has moved: what it has spent counts where it is now.
-    pub(crate) fn recount_tenants_budgets(&mut self) {
+    pub(crate) fn recount_tenant_budgets(&mut self) {
         self.recount_budgets(|budget| matches!(budget.scope, BudgetScope::Tenant(_)));
     }
 
@@ -227,7 +228,7 @@ impl State {
             .filter(is_affected)
             .collect();
         for budget in affected {
-            let account = self.counted(budget);
+            let account = self.build_budget_account(budget);
             self.budgets.insert(account);
         }
         self.settle_budgets(self.time_us);
@@ -235,29 +236,29 @@ impl State {
 
     /// The account that a budget would have if it were set now, with what was spent in its period
     /// already; the same check answers a dry run.
-    pub fn budget_to_be(&self, wanted: &Budget) -> Result<BudgetAccount, Refusal> {
-        validation::check(wanted, &self.tenants)?;
-        let known = self.budgets.accounts.get(&wanted.name);
-        if known.is_none() && self.budgets.accounts.len() >= MOST_BUDGETS {
+    pub fn preview_budget(&self, requested: &Budget) -> Result<BudgetAccount, Rejection> {
+        validation::check(requested, &self.tenants)?;
+        let known = self.budgets.accounts.get(&requested.name);
+        if known.is_none() && self.budgets.accounts.len() >= MAX_BUDGETS {
             return Err(
-                Refusal::refused(format!("there are {MOST_BUDGETS} budgets already"))
-                    .allowed(format!("up to {MOST_BUDGETS}"))
+                Rejection::refused(format!("there are {MAX_BUDGETS} budgets already"))
+                    .allowed(format!("up to {MAX_BUDGETS}"))
                     .hint("remove one with: platform budgets remove NAME"),
             );
         }
         // What is counted once goes on counting from its first day when only the amount changes.
         let created_us = known
             .map(|account| &account.budget)
-            .filter(|known| (&known.scope, known.period) == (&wanted.scope, wanted.period))
+            .filter(|known| (&known.scope, known.period) == (&requested.scope, requested.period))
             .map_or(self.time_us, |known| known.created_us);
-        Ok(self.counted(Budget {
+        Ok(self.build_budget_account(Budget {
             created_us,
-            ..wanted.clone()
+            ..requested.clone()
         }))
     }
 
     /// The runs that wait and that an account would keep waiting, first submitted first.
-    pub fn held_back_by(&self, account: &BudgetAccount) -> Vec<RunId> {
+    pub fn runs_blocked_by(&self, account: &BudgetAccount) -> Vec<RunId> {
         if !account.budget.stop
             || account.meter.spent(self.time_us) < account.budget.amount_charge()
         {
@@ -266,23 +267,24 @@ impl State {
         self.live
             .iter()
             .filter_map(|id| self.runs.get(id))
-            .filter(|run| run.phase == RunPhase::Queued && self.draws(run, &account.budget.scope))
+            .filter(|run| {
+                run.phase == RunPhase::Queued && self.is_in_budget_scope(run, &account.budget.scope)
+            })
             .map(|run| run.id)
             .collect()
     }
 
-    fn draws(&self, run: &Run, scope: &BudgetScope) -> bool {
+    fn is_in_budget_scope(&self, run: &Run, scope: &BudgetScope) -> bool {
         run.spec.gpu_milli() > 0
             && match scope {
-                BudgetScope::Tenant(tenant) => {
-                    tenant_and_above(&self.tenants, &run.tenant).any(|above| above.name == *tenant)
-                }
+                BudgetScope::Tenant(tenant) => tenant_and_ancestors(&self.tenants, &run.tenant)
+                    .any(|ancestor| ancestor.name == *tenant),
                 BudgetScope::Tag { key, value } => run.spec.tags.get(key) == Some(value),
             }
     }
 
     /// Counts a budget over every run that the state knows.
-    fn counted(&self, budget: Budget) -> BudgetAccount {
+    fn build_budget_account(&self, budget: Budget) -> BudgetAccount {
         let zone = &self.policy.time_zone;
         let mut meter = BudgetMeter::new(&budget, zone, self.time_us, 0, 0);
         let (spent, rate) = self.charged_to(&budget.scope, meter.period_start_us);
@@ -305,7 +307,11 @@ impl State {
     /// the runs themselves, in charge units.
     pub(crate) fn charged_to(&self, scope: &BudgetScope, since_us: u64) -> (u128, u128) {
         let (mut spent, mut rate) = (0_u128, 0_u128);
-        for run in self.runs.values().filter(|run| self.draws(run, scope)) {
+        for run in self
+            .runs
+            .values()
+            .filter(|run| self.is_in_budget_scope(run, scope))
+        {
             for attempt in &run.attempts {
                 for member in &attempt.members {
                     let end_us = member.released_us.unwrap_or(self.time_us);
@@ -321,10 +327,10 @@ impl State {
         (spent, rate)
     }
 
-    fn unknown_budget(&self, name: &str) -> Refusal {
+    fn unknown_budget(&self, name: &str) -> Rejection {
         let known: Vec<&str> = self.budgets.accounts.keys().map(String::as_str).collect();
-        Refusal::new(
-            RefusalKind::NotFound,
+        Rejection::new(
+            RejectionKind::NotFound,
             format!("budget {name:?} does not exist"),
         )
         .allowed(if known.is_empty() {

@@ -96,8 +96,8 @@ impl BudgetPeriod {
                 (start_us, date.start_us() + (7 - weekday) * DAY_US)
             }
             Self::Month => (
-                date.first_after(0).start_us(),
-                date.first_after(1).start_us(),
+                date.month_start_after(0).start_us(),
+                date.month_start_after(1).start_us(),
             ),
             Self::Quarter => {
                 let start = Date {
@@ -105,10 +105,10 @@ impl BudgetPeriod {
                     day: 1,
                     ..date
                 };
-                (start.start_us(), start.first_after(3).start_us())
+                (start.start_us(), start.month_start_after(3).start_us())
             }
         };
-        let (start_us, end_us) = (zone.moment_us(start_us), zone.moment_us(end_us));
+        let (start_us, end_us) = (zone.utc_us(start_us), zone.utc_us(end_us));
         (start_us, (end_us > at_us).then_some(end_us))
     }
 }
@@ -135,7 +135,7 @@ pub struct BudgetMeter {
 
 /// Where a budget stands, and where it comes to at the present rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BudgetStanding {
+pub struct BudgetForecast {
     /// Spent in the period, in millionths of the currency.
     pub spent_micro: u64,
     /// Spent by what is held now, for each hour.
@@ -148,13 +148,13 @@ pub struct BudgetStanding {
 
 /// Something that happens to a budget by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BudgetMoment {
+pub enum BudgetEvent {
     /// The warning is due.
-    Warns,
+    Warning,
     /// The amount is spent.
     Reached,
     /// The period is over.
-    PeriodEnds,
+    PeriodEnd,
 }
 
 impl BudgetMeter {
@@ -186,14 +186,17 @@ impl BudgetMeter {
     }
 
     /// From a moment on that much more, or less, is charged for each microsecond.
-    pub fn change_rate(&mut self, at_us: u64, less: u128, more: u128) {
+    pub fn change_rate(&mut self, at_us: u64, removed_rate: u128, added_rate: u128) {
         self.spent = self.spent(at_us);
         self.counted_us = at_us;
-        self.rate = self.rate.saturating_add(more).saturating_sub(less);
+        self.rate = self
+            .rate
+            .saturating_add(added_rate)
+            .saturating_sub(removed_rate);
     }
 
     /// Less was spent than counted. What was told of it is told again when it comes true.
-    pub fn take_back(&mut self, budget: &Budget, now_us: u64, charge: u128) {
+    pub fn refund(&mut self, budget: &Budget, now_us: u64, charge: u128) {
         self.spent = self.spent(now_us).saturating_sub(charge);
         self.counted_us = now_us;
         self.warned &= self.spent >= budget.warning_charge();
@@ -201,18 +204,18 @@ impl BudgetMeter {
     }
 
     /// What happens to it next, and when, if nothing changes until then.
-    pub fn next(&self, budget: &Budget) -> Option<(u64, BudgetMoment)> {
+    pub fn next_event(&self, budget: &Budget) -> Option<(u64, BudgetEvent)> {
         let end = self
             .period_end_us
-            .map(|end_us| (end_us, BudgetMoment::PeriodEnds));
+            .map(|end_us| (end_us, BudgetEvent::PeriodEnd));
         let warns = (!self.warned)
-            .then(|| self.reaches(budget.warning_charge()))
+            .then(|| self.reached_at_us(budget.warning_charge()))
             .flatten()
-            .map(|at_us| (at_us, BudgetMoment::Warns));
+            .map(|at_us| (at_us, BudgetEvent::Warning));
         let reached = (!self.reached)
-            .then(|| self.reaches(budget.amount_charge()))
+            .then(|| self.reached_at_us(budget.amount_charge()))
             .flatten()
-            .map(|at_us| (at_us, BudgetMoment::Reached));
+            .map(|at_us| (at_us, BudgetEvent::Reached));
         // What is crossed in the very moment in which the period ends belongs to the period.
         [warns, reached, end]
             .into_iter()
@@ -221,7 +224,7 @@ impl BudgetMeter {
     }
 
     /// The first moment by which so many charge units are spent, at this rate; in this period or not.
-    pub fn reaches(&self, charge: u128) -> Option<u64> {
+    pub fn reached_at_us(&self, charge: u128) -> Option<u64> {
         let missing = charge.saturating_sub(self.spent);
         if missing == 0 {
             return Some(self.counted_us);
@@ -233,13 +236,13 @@ impl BudgetMeter {
     }
 
     /// Where it stands at a moment, and where it comes to if nothing starts or ends.
-    pub fn standing(&self, budget: &Budget, now_us: u64) -> BudgetStanding {
+    pub fn forecast(&self, budget: &Budget, now_us: u64) -> BudgetForecast {
         let spent = self.spent(now_us);
         let reached_us = self
-            .reaches(budget.amount_charge())
+            .reached_at_us(budget.amount_charge())
             .filter(|at_us| self.period_end_us.is_none_or(|end_us| *at_us <= end_us))
             .filter(|_| spent < budget.amount_charge());
-        BudgetStanding {
+        BudgetForecast {
             spent_micro: charge_micro(spent),
             rate_micro_per_hour: charge_micro(self.rate.saturating_mul(u128::from(HOUR_US))),
             projected_micro: self
@@ -274,13 +277,13 @@ pub fn charge_micro(charge: u128) -> u64 {
 }
 
 /// Money as people write it, rounded down to the cent: `12.50`.
-pub fn money_figure(micro: u64) -> String {
+pub fn format_amount(micro: u64) -> String {
     format!("{}.{:02}", micro / 1_000_000, micro % 1_000_000 / 10_000)
 }
 
 /// Money with its currency: `12.50 EUR`.
-pub fn money_text(micro: u64, currency: &str) -> String {
-    format!("{} {currency}", money_figure(micro))
+pub fn format_money(micro: u64, currency: &str) -> String {
+    format!("{} {currency}", format_amount(micro))
 }
 
 /// A budget and what has been spent of it.
@@ -297,13 +300,13 @@ pub struct BudgetAccount {
 
 impl BudgetAccount {
     /// Whether it keeps runs from starting.
-    pub fn stops(&self) -> bool {
+    pub fn blocks_runs(&self) -> bool {
         self.budget.stop && self.meter.reached
     }
 
     /// As it is once what has been crossed by a moment has been told: where it is only looked at, and
     /// not set.
-    pub fn told(mut self, at_us: u64) -> Self {
+    pub fn with_thresholds_at(mut self, at_us: u64) -> Self {
         let spent = self.meter.spent(at_us);
         self.meter.warned |= spent >= self.budget.warning_charge();
         self.meter.reached |= spent >= self.budget.amount_charge();
@@ -342,17 +345,18 @@ impl Budgets {
     pub(super) fn insert(&mut self, account: BudgetAccount) {
         let name = account.budget.name.clone();
         self.remove(&name);
-        self.named(&account.budget.scope).insert(name.clone());
+        self.names_in_scope(&account.budget.scope)
+            .insert(name.clone());
         self.accounts.insert(name.clone(), account);
         self.reschedule(&name);
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Option<BudgetAccount> {
         let account = self.accounts.remove(name)?;
-        let named = self.named(&account.budget.scope);
-        named.remove(name);
-        if named.is_empty() {
-            self.forget(&account.budget.scope);
+        let names = self.names_in_scope(&account.budget.scope);
+        names.remove(name);
+        if names.is_empty() {
+            self.remove_scope(&account.budget.scope);
         }
         if let Some(due_us) = account.due_us {
             self.due.remove(&(due_us, name.to_owned()));
@@ -360,7 +364,7 @@ impl Budgets {
         Some(account)
     }
 
-    fn named(&mut self, scope: &BudgetScope) -> &mut BTreeSet<String> {
+    fn names_in_scope(&mut self, scope: &BudgetScope) -> &mut BTreeSet<String> {
         match scope {
             BudgetScope::Tenant(tenant) => self.of_tenants.entry(tenant.clone()).or_default(),
             BudgetScope::Tag { key, value } => self
@@ -373,7 +377,7 @@ impl Budgets {
     }
 
     /// Nobody has a budget of this scope any more.
-    fn forget(&mut self, scope: &BudgetScope) {
+    fn remove_scope(&mut self, scope: &BudgetScope) {
         match scope {
             BudgetScope::Tenant(tenant) => {
                 self.of_tenants.remove(tenant);
@@ -393,7 +397,10 @@ impl Budgets {
         let Some(account) = self.accounts.get_mut(name) else {
             return;
         };
-        let next_us = account.meter.next(&account.budget).map(|(at_us, _)| at_us);
+        let next_us = account
+            .meter
+            .next_event(&account.budget)
+            .map(|(at_us, _)| at_us);
         let before_us = std::mem::replace(&mut account.due_us, next_us);
         if let Some(before_us) = before_us {
             self.due.remove(&(before_us, name.to_owned()));
@@ -421,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn periods_are_those_of_the_calendar() {
+    fn periods_follow_calendar_boundaries() {
         let at = |year, month, day| Date { year, month, day }.start_us();
         let noon = |year, month, day| at(year, month, day) + DAY_US / 2;
         for (period, moment, start, end) in [
@@ -474,7 +481,7 @@ mod tests {
                 period.window(&Zone::default(), moment, 77),
                 (start, Some(end)),
                 "{period:?} of {}",
-                Date::of(moment)
+                Date::from_unix_us(moment)
             );
         }
         assert_eq!(
@@ -491,28 +498,31 @@ mod tests {
     }
 
     #[test]
-    fn a_meter_says_to_the_microsecond_when_it_warns_and_when_it_is_spent() {
+    fn threshold_times_are_exact_to_the_microsecond() {
         let budget = budget(BudgetPeriod::Once);
         let mut meter = BudgetMeter::new(&budget, &Zone::default(), 1_000, 0, 0);
-        assert_eq!(meter.next(&budget), None, "nothing is spent");
+        assert_eq!(meter.next_event(&budget), None, "nothing is spent");
         // Seven for each microsecond: 80 % and the whole come at no round moment.
         meter.change_rate(1_000, 0, 7);
         let warns_us = 1_000 + u64::try_from(budget.warning_charge().div_ceil(7)).expect("small");
-        assert_eq!(meter.next(&budget), Some((warns_us, BudgetMoment::Warns)));
+        assert_eq!(
+            meter.next_event(&budget),
+            Some((warns_us, BudgetEvent::Warning))
+        );
         assert!(meter.spent(warns_us) >= budget.warning_charge());
         assert!(meter.spent(warns_us - 1) < budget.warning_charge());
         meter.warned = true;
         let reached_us = 1_000 + u64::try_from(budget.amount_charge().div_ceil(7)).expect("small");
         assert_eq!(
-            meter.next(&budget),
-            Some((reached_us, BudgetMoment::Reached))
+            meter.next_event(&budget),
+            Some((reached_us, BudgetEvent::Reached))
         );
         meter.change_rate(2_000, 7, 0);
         assert_eq!((meter.spent(9_000), meter.rate()), (7_000, 0));
     }
 
     #[test]
-    fn the_forecast_is_what_the_present_rate_comes_to() {
+    fn forecast_extrapolates_current_rate() {
         let budget = budget(BudgetPeriod::Week);
         // One thousandth of a device at 1 for each GPU-hour, in millionths: 1000 for each hour.
         let mut meter = BudgetMeter::new(
@@ -524,8 +534,8 @@ mod tests {
         );
         let now_us = 4 * DAY_US - HOUR_US + HOUR_US / 20;
         assert_eq!(
-            meter.standing(&budget, now_us),
-            BudgetStanding {
+            meter.forecast(&budget, now_us),
+            BudgetForecast {
                 spent_micro: 50,
                 rate_micro_per_hour: 1_000,
                 projected_micro: Some(1_000),
@@ -533,26 +543,26 @@ mod tests {
             }
         );
         assert_eq!(
-            meter.standing(&budget, 4 * DAY_US - 1).reached_us,
+            meter.forecast(&budget, 4 * DAY_US - 1).reached_us,
             None,
             "it is spent"
         );
         meter.change_rate(now_us, 1_000_000, 10);
         assert_eq!(
-            meter.standing(&budget, now_us).reached_us,
+            meter.forecast(&budget, now_us).reached_us,
             None,
             "not in this period"
         );
     }
 
     #[test]
-    fn a_new_period_counts_from_its_begin_what_went_on_running() {
+    fn new_period_charges_active_runs_from_its_start() {
         let budget = budget(BudgetPeriod::Week);
         let mut meter = BudgetMeter::new(&budget, &Zone::default(), 4 * DAY_US - 10, 500, 3);
         let end_us = 4 * DAY_US;
         assert_eq!(
-            meter.next(&budget),
-            Some((end_us, BudgetMoment::PeriodEnds))
+            meter.next_event(&budget),
+            Some((end_us, BudgetEvent::PeriodEnd))
         );
         assert_eq!(
             meter.spent(end_us + 99),

@@ -1,23 +1,23 @@
 //! The rules of budgets: what may be set, what a spent one says to a run, and what it warns of.
 
 use super::types::{
-    Budget, BudgetMeter, BudgetPeriod, BudgetScope, charge_micro, money_figure, money_text,
+    Budget, BudgetMeter, BudgetPeriod, BudgetScope, charge_micro, format_amount, format_money,
 };
 use coordinator_admission::quotas::Tenant;
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Policy, TenantName, Zone, is_name};
 use std::collections::BTreeMap;
 
 /// A thousand million of any currency.
-const MOST_AMOUNT_MICRO: u64 = 1_000_000_000_000_000;
-const LONGEST_VALUE: usize = 128;
+const MAX_AMOUNT_MICRO: u64 = 1_000_000_000_000_000;
+const MAX_TAG_VALUE_BYTES: usize = 128;
 
 /// Whether a budget may be set so.
-pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<(), Refusal> {
+pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<(), Rejection> {
     let name = &budget.name;
     if !is_name(name) {
         return Err(
-            Refusal::invalid(format!("budget name {name:?} is not valid")).allowed(
+            Rejection::invalid(format!("budget name {name:?} is not valid")).allowed(
                 "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
             ),
         );
@@ -25,8 +25,8 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
     match &budget.scope {
         BudgetScope::Tenant(tenant) => {
             if !tenants.contains_key(tenant) {
-                return Err(Refusal::new(
-                    RefusalKind::NotFound,
+                return Err(Rejection::new(
+                    RejectionKind::NotFound,
                     format!("tenant {:?} does not exist", tenant.as_str()),
                 )
                 .allowed(coordinator_admission::list(
@@ -38,19 +38,19 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
         BudgetScope::Tag { key, value } => {
             if !is_name(key)
                 || value.is_empty()
-                || value.len() > LONGEST_VALUE
+                || value.len() > MAX_TAG_VALUE_BYTES
                 || value.chars().any(char::is_control)
             {
                 return Err(
-                    Refusal::invalid(format!("tag {key}={value:?} is not valid")).allowed(format!(
-                        "a cost tag's key, and a value of 1 to {LONGEST_VALUE} bytes without control characters"
+                    Rejection::invalid(format!("tag {key}={value:?} is not valid")).allowed(format!(
+                        "a cost tag's key, and a value of 1 to {MAX_TAG_VALUE_BYTES} bytes without control characters"
                     )),
                 );
             }
         }
     }
-    if !(1..=MOST_AMOUNT_MICRO).contains(&budget.amount_micro) {
-        return Err(Refusal::invalid(format!(
+    if !(1..=MAX_AMOUNT_MICRO).contains(&budget.amount_micro) {
+        return Err(Rejection::invalid(format!(
             "an amount of {} millionths is out of range",
             budget.amount_micro
         ))
@@ -58,7 +58,7 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
         .hint("to give a tenant nothing, set its limit: platform quotas set"));
     }
     if !(1..=100).contains(&budget.warn_at_percent) {
-        return Err(Refusal::invalid(format!(
+        return Err(Rejection::invalid(format!(
             "a warning at {} % is out of range",
             budget.warn_at_percent
         ))
@@ -68,7 +68,7 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
 }
 
 /// The period that a meter counts, in words.
-pub fn period_words(budget: &Budget, meter: &BudgetMeter, zone: &Zone) -> String {
+pub fn describe_period(budget: &Budget, meter: &BudgetMeter, zone: &Zone) -> String {
     match budget.period {
         BudgetPeriod::Once => format!("since {}", zone.text(meter.period_start_us)),
         period => format!(
@@ -80,42 +80,47 @@ pub fn period_words(budget: &Budget, meter: &BudgetMeter, zone: &Zone) -> String
 }
 
 /// What has been spent of a budget, in words: `83 % is spent, 4150.00 of 5000.00 EUR, in ...`.
-pub fn spent_words(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> String {
+pub fn describe_spending(
+    budget: &Budget,
+    meter: &BudgetMeter,
+    now_us: u64,
+    policy: &Policy,
+) -> String {
     let spent = meter.spent(now_us);
     let percent = (spent / (budget.amount_charge() / 100).max(1)).min(99_999);
     format!(
         "{percent} % is spent, {} of {}, {}",
-        money_figure(charge_micro(spent)),
-        money_text(budget.amount_micro, &policy.currency),
-        period_words(budget, meter, &policy.time_zone)
+        format_amount(charge_micro(spent)),
+        format_money(budget.amount_micro, &policy.currency),
+        describe_period(budget, meter, &policy.time_zone)
     )
 }
 
 /// What a spent budget that says stop answers a run.
-pub fn refusal(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> Refusal {
+pub fn rejection(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> Rejection {
     let name = &budget.name;
-    let refusal = Refusal::refused(format!(
+    let rejection = Rejection::refused(format!(
         "budget {name} of {} stops new runs: {}",
         budget.scope,
-        spent_words(budget, meter, now_us, policy)
+        describe_spending(budget, meter, now_us, policy)
     ));
     let raise = format!(
         "have it raised: platform budgets set {name} --amount N; see what is spent: platform budgets show {name}"
     );
     match meter.period_end_us {
-        Some(end_us) => refusal
+        Some(end_us) => rejection
             .allowed(format!("new runs from {}", policy.time_zone.text(end_us)))
             .hint(format!(
                 "wait for the next {}, or {raise}",
                 budget.period.as_str()
             )),
-        None => refusal.allowed("no new run of it").hint(raise),
+        None => rejection.allowed("no new run of it").hint(raise),
     }
 }
 
 /// What a budget that warns says to a run that is submitted.
 pub fn warning(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Policy) -> String {
-    let until = match meter.reaches(budget.amount_charge()) {
+    let until = match meter.reached_at_us(budget.amount_charge()) {
         _ if meter.reached => String::new(),
         Some(at_us) if meter.period_end_us.is_none_or(|end_us| at_us <= end_us) => {
             format!(
@@ -129,6 +134,6 @@ pub fn warning(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Polic
         "budget {} of {}: {}{until}",
         budget.name,
         budget.scope,
-        spent_words(budget, meter, now_us, policy)
+        describe_spending(budget, meter, now_us, policy)
     )
 }

@@ -2,7 +2,7 @@
 
 use super::types::JoinToken;
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{NodeName, RULES_LEVEL};
 use serde::{Deserialize, Serialize};
 
@@ -17,13 +17,13 @@ pub struct FoundCluster {
     pub credential: String,
 }
 
-impl Applied for FoundCluster {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.found_cluster(&self.address, self.feature_level, &self.credential)
+impl CommandHandler for FoundCluster {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.bootstrap_cluster(&self.address, self.feature_level, &self.credential)
     }
 
     fn subject(&self, events: &[Event]) -> String {
-        joined(events)
+        joiner_subject(events)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -42,8 +42,8 @@ pub struct CreateJoinToken {
     pub token: JoinToken,
 }
 
-impl Applied for CreateJoinToken {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for CreateJoinToken {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.create_join_token(&self.hash, &self.token)
     }
 
@@ -69,14 +69,14 @@ pub struct Join {
     pub feature_level: u32,
 }
 
-impl Applied for Join {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for Join {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let address = self.address.as_deref();
         state.join(&self.hash, &self.credential, address, self.feature_level)
     }
 
     fn subject(&self, events: &[Event]) -> String {
-        joined(events)
+        joiner_subject(events)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -95,8 +95,8 @@ pub struct SetCoordinator {
     pub feature_level: u32,
 }
 
-impl Applied for SetCoordinator {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for SetCoordinator {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.set_coordinator(self.id, &self.address, self.feature_level)
     }
 
@@ -118,8 +118,8 @@ pub struct RemoveCoordinator {
     pub id: u64,
 }
 
-impl Applied for RemoveCoordinator {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for RemoveCoordinator {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.remove_coordinator(self.id)
     }
 
@@ -137,8 +137,8 @@ pub struct RecoverCluster {
     pub reason: String,
 }
 
-impl Applied for RecoverCluster {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for RecoverCluster {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.recover_cluster(self.survivor)
     }
 
@@ -161,12 +161,12 @@ pub struct AdoptRules {
     pub level: u32,
 }
 
-impl Applied for AdoptRules {
+impl CommandHandler for AdoptRules {
     fn feature_level(&self) -> u32 {
         self.level.max(RULES_LEVEL)
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         Ok(state.adopt_rules(self.level))
     }
 
@@ -182,8 +182,8 @@ pub struct RevokeAgent {
     pub node: NodeName,
 }
 
-impl Applied for RevokeAgent {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for RevokeAgent {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.revoke_agent(&self.node)
     }
 
@@ -193,7 +193,7 @@ impl Applied for RevokeAgent {
 }
 
 /// The newcomer, as an audit entry names it.
-fn joined(events: &[Event]) -> String {
+fn joiner_subject(events: &[Event]) -> String {
     events
         .iter()
         .find_map(|event| match event {

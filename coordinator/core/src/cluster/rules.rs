@@ -1,13 +1,15 @@
 //! Who joins and leaves the cluster. Which coordinators vote is raft's to say; here stands where they
 //! are reached, what they support and by which credential they are known.
 
-use super::types::{Cluster, Coordinator, Holder, JoinToken, Joiner, LONGEST_JOIN_US};
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use super::types::{
+    Cluster, Coordinator, CredentialHolder, JoinToken, Joiner, MAX_JOIN_TOKEN_TTL_US,
+};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Epoch, NodeName};
 
 /// A host name of 253 characters and a port.
-const LONGEST_ADDRESS: usize = 260;
+const MAX_ADDRESS_BYTES: usize = 260;
 
 impl State {
     /// Who belongs to the cluster.
@@ -24,10 +26,10 @@ impl State {
     ///
     /// What came after it has happened all the same: nodes hold runs of it, agents have met its epochs, and the books name
     /// both. So neither is given again, and no node has work before its agent is heard.
-    pub fn begin_anew(&mut self, now_us: u64) {
+    pub fn reset_after_restore(&mut self, now_us: u64) {
         // Epochs are counted from 1, or from such a moment, and no cluster grants a million of them each second.
         self.next_epoch = self.next_epoch.max(now_us);
-        self.next_run = next_run_after_a_loss(self.next_run);
+        self.next_run = next_run_after_restore(self.next_run);
         for node in self.nodes.values_mut() {
             node.is_unheard = !node.is_lost();
         }
@@ -35,12 +37,12 @@ impl State {
     }
 
     /// Counts on behind an epoch that an agent has met.
-    pub(crate) fn pass_epoch(&mut self, epoch: Epoch) -> Outcome {
+    pub(crate) fn advance_epoch(&mut self, epoch: Epoch) -> ApplyResult {
         // As `begin_anew` counts them, with an hour for clocks that differ. A wrong one would use all of them up.
         let latest = self.time_us.saturating_add(3_600 * 1_000_000);
         if epoch.0 > latest {
             return Err(
-                Refusal::invalid(format!("epoch {} was never granted", epoch.0))
+                Rejection::invalid(format!("epoch {} was never granted", epoch.0))
                     .allowed(format!("up to {latest}")),
             );
         }
@@ -49,15 +51,15 @@ impl State {
     }
 
     /// The first coordinator describes itself.
-    pub(super) fn found_cluster(
+    pub(super) fn bootstrap_cluster(
         &mut self,
         address: &str,
         feature_level: u32,
         credential: &str,
-    ) -> Outcome {
+    ) -> ApplyResult {
         if !self.cluster.coordinators.is_empty() {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 "the cluster has coordinators already",
             )
             .hint("another joins with: platform coordinator join ADDRESS --token TOKEN"));
@@ -70,9 +72,11 @@ impl State {
         }])
     }
 
-    pub(super) fn create_join_token(&mut self, hash: &str, token: &JoinToken) -> Outcome {
-        if token.expires_us <= self.time_us || token.expires_us > self.time_us + LONGEST_JOIN_US {
-            return Err(Refusal::invalid("the join token's time is out of range")
+    pub(super) fn create_join_token(&mut self, hash: &str, token: &JoinToken) -> ApplyResult {
+        if token.expires_us <= self.time_us
+            || token.expires_us > self.time_us + MAX_JOIN_TOKEN_TTL_US
+        {
+            return Err(Rejection::invalid("the join token's time is out of range")
                 .allowed("1 s to 1 h from now"));
         }
         let now_us = self.time_us;
@@ -89,9 +93,9 @@ impl State {
         credential: &str,
         address: Option<&str>,
         feature_level: u32,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let unknown = || {
-            Refusal::refused("the join token is unknown, used or expired").hint(
+            Rejection::refused("the join token is unknown, used or expired").hint(
                 "a platform engineer makes another with: platform cluster token --role coordinator|agent",
             )
         };
@@ -101,7 +105,7 @@ impl State {
         }
         let joined = match (&token.joiner, address) {
             (Joiner::Agent { node }, None) => {
-                let holder = Holder::Agent { node: node.clone() };
+                let holder = CredentialHolder::Agent { node: node.clone() };
                 // Whoever was this node's agent before is not any more.
                 self.cluster.credentials.retain(|_, other| *other != holder);
                 let credentials = &mut self.cluster.credentials;
@@ -117,8 +121,8 @@ impl State {
                     .iter()
                     .find(|(_, other)| other.address == address)
                 {
-                    return Err(Refusal::new(
-                        RefusalKind::Conflict,
+                    return Err(Rejection::new(
+                        RejectionKind::Conflict,
                         format!("coordinator {id} has the address {address}"),
                     )
                     .hint(format!(
@@ -126,7 +130,7 @@ impl State {
                     )));
                 }
                 if feature_level < self.cluster.feature_level {
-                    return Err(Refusal::refused(format!(
+                    return Err(Rejection::refused(format!(
                         "this program supports feature level {feature_level}, and the cluster is at {}",
                         self.cluster.feature_level
                     ))
@@ -137,11 +141,11 @@ impl State {
                 Some(id)
             }
             (Joiner::Agent { .. }, Some(_)) => {
-                return Err(Refusal::refused("this join token is for an agent")
+                return Err(Rejection::refused("this join token is for an agent")
                     .hint("platform cluster token --role coordinator"));
             }
             (Joiner::Coordinator, None) => {
-                return Err(Refusal::refused("this join token is for a coordinator")
+                return Err(Rejection::refused("this join token is for a coordinator")
                     .hint("platform cluster token --role agent --node NAME"));
             }
         };
@@ -161,7 +165,7 @@ impl State {
         self.cluster.last_coordinator = id;
         self.cluster.coordinators.insert(id, coordinator);
         let credentials = &mut self.cluster.credentials;
-        credentials.insert(credential.to_owned(), Holder::Coordinator { id });
+        credentials.insert(credential.to_owned(), CredentialHolder::Coordinator { id });
         self.raise_feature_level();
     }
 
@@ -171,7 +175,7 @@ impl State {
         id: u64,
         address: &str,
         feature_level: u32,
-    ) -> Outcome {
+    ) -> ApplyResult {
         check_address(address)?;
         let coordinator = self
             .cluster
@@ -192,7 +196,7 @@ impl State {
         self.rules = level;
         // When a run is overdue depends on the rules.
         for pool in self.pools.keys().cloned().collect::<Vec<_>>() {
-            self.order_anew(&pool);
+            self.reorder_pool(&pool);
         }
         vec![Event::ClusterChanged]
     }
@@ -209,40 +213,40 @@ impl State {
         self.cluster.feature_level = self.cluster.feature_level.max(supported);
     }
 
-    pub(super) fn remove_coordinator(&mut self, id: u64) -> Outcome {
+    pub(super) fn remove_coordinator(&mut self, id: u64) -> ApplyResult {
         if self.cluster.coordinators.remove(&id).is_none() {
             return Err(unknown_coordinator(id));
         }
-        let holder = Holder::Coordinator { id };
+        let holder = CredentialHolder::Coordinator { id };
         self.cluster.credentials.retain(|_, other| *other != holder);
         self.raise_feature_level();
         Ok(vec![Event::ClusterChanged])
     }
 
     /// All coordinators but one are given up.
-    pub(super) fn recover_cluster(&mut self, survivor: u64) -> Outcome {
+    pub(super) fn recover_cluster(&mut self, survivor: u64) -> ApplyResult {
         if !self.cluster.coordinators.contains_key(&survivor) {
             return Err(unknown_coordinator(survivor));
         }
         let cluster = &mut self.cluster;
         cluster.coordinators.retain(|id, _| *id == survivor);
         cluster.credentials.retain(|_, holder| match holder {
-            Holder::Coordinator { id } => *id == survivor,
-            Holder::Agent { .. } => true,
+            CredentialHolder::Coordinator { id } => *id == survivor,
+            CredentialHolder::Agent { .. } => true,
         });
         self.raise_feature_level();
         Ok(vec![Event::ClusterChanged])
     }
 
     /// The agent of a node is not known any more, whatever certificate it shows.
-    pub(super) fn revoke_agent(&mut self, node: &NodeName) -> Outcome {
-        let holder = Holder::Agent { node: node.clone() };
+    pub(super) fn revoke_agent(&mut self, node: &NodeName) -> ApplyResult {
+        let holder = CredentialHolder::Agent { node: node.clone() };
         let credentials = &mut self.cluster.credentials;
         let before = credentials.len();
         credentials.retain(|_, other| *other != holder);
         if credentials.len() == before {
-            return Err(Refusal::new(
-                RefusalKind::NotFound,
+            return Err(Rejection::new(
+                RejectionKind::NotFound,
                 format!("no agent has joined as node {node}"),
             )
             .hint("see the nodes with: platform nodes list"));
@@ -252,22 +256,22 @@ impl State {
 }
 
 /// Where the numbers of runs go on, so that none is given twice even if ten times as many were given since as before.
-fn next_run_after_a_loss(next_run: u64) -> u64 {
-    const FEWEST: u64 = 10_000;
+fn next_run_after_restore(next_run: u64) -> u64 {
+    const MIN_RUN_ID: u64 = 10_000;
     let power = next_run.checked_ilog10().unwrap_or(0) + 2;
-    10_u64.saturating_pow(power).max(FEWEST)
+    10_u64.saturating_pow(power).max(MIN_RUN_ID)
 }
 
-fn unknown_coordinator(id: u64) -> Refusal {
-    Refusal::new(
-        RefusalKind::NotFound,
+fn unknown_coordinator(id: u64) -> Rejection {
+    Rejection::new(
+        RejectionKind::NotFound,
         format!("coordinator {id} does not exist"),
     )
     .hint("see the coordinators with: platform cluster status")
 }
 
-fn check_address(address: &str) -> Result<(), Refusal> {
-    let is_valid = address.len() <= LONGEST_ADDRESS
+fn check_address(address: &str) -> Result<(), Rejection> {
+    let is_valid = address.len() <= MAX_ADDRESS_BYTES
         && address.rsplit_once(':').is_some_and(|(host, port)| {
             let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
             !host.is_empty()
@@ -277,5 +281,5 @@ fn check_address(address: &str) -> Result<(), Refusal> {
     if is_valid {
         return Ok(());
     }
-    Err(Refusal::invalid(format!("{address:?} is not an address")).allowed("HOST:PORT"))
+    Err(Rejection::invalid(format!("{address:?} is not an address")).allowed("HOST:PORT"))
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The longest that a join token may wait for its use.
-pub const LONGEST_JOIN_US: u64 = 3_600 * 1_000_000;
+pub const MAX_JOIN_TOKEN_TTL_US: u64 = 3_600 * 1_000_000;
 
 /// Everybody who belongs to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct Cluster {
     /// Unused join tokens, by the BLAKE3 of their secret.
     pub join_tokens: BTreeMap<String, JoinToken>,
     /// Who holds which credential, by its id. One that is not here is revoked.
-    pub credentials: BTreeMap<String, Holder>,
+    pub credentials: BTreeMap<String, CredentialHolder>,
 }
 
 /// One coordinator.
@@ -61,7 +61,7 @@ pub enum Joiner {
 /// Whom a credential speaks for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Holder {
+pub enum CredentialHolder {
     /// A coordinator.
     Coordinator {
         /// Its id.
@@ -81,7 +81,7 @@ impl Cluster {
     }
 
     /// Whether this credential is this party's.
-    pub fn knows(&self, credential: &str, holder: &Holder) -> bool {
+    pub fn is_credential_of(&self, credential: &str, holder: &CredentialHolder) -> bool {
         self.credentials.get(credential) == Some(holder)
     }
 }

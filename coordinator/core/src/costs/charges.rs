@@ -4,12 +4,12 @@
 //! change it has lived through and its ledger rows are cut there. Nothing of the past can be changed:
 //! a price begins now or later.
 
-use crate::runs::{DeviceGrant, PriceFrom};
+use crate::runs::{DeviceGrant, GrantPriceChange};
 use platform_spec::gpu_milli_us;
 
 /// A stretch of time at one price.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stretch {
+pub struct PriceInterval {
     /// From, in microseconds since 1970.
     pub start_us: u64,
     /// Until.
@@ -43,7 +43,7 @@ impl DeviceGrant {
             None if from_us <= granted_us => {
                 self.price_per_gpu_hour_micro = price_per_gpu_hour_micro;
             }
-            _ => self.later_prices.push(PriceFrom {
+            _ => self.later_prices.push(GrantPriceChange {
                 from_us,
                 price_per_gpu_hour_micro,
             }),
@@ -51,7 +51,7 @@ impl DeviceGrant {
     }
 
     /// It was granted later than thought.
-    pub fn begin_at(&mut self, granted_us: u64) {
+    pub fn shift_start(&mut self, granted_us: u64) {
         let prices = &mut self.later_prices;
         let before = prices.partition_point(|later| later.from_us <= granted_us);
         if let Some(price) = prices.drain(..before).next_back() {
@@ -61,33 +61,37 @@ impl DeviceGrant {
 
     /// What it was charged between two moments, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
     pub fn charged(&self, granted_us: u64, since_us: u64, until_us: u64) -> u128 {
-        self.stretches(granted_us, until_us)
-            .map(|stretch| {
-                let start_us = stretch.start_us.max(since_us);
-                gpu_milli_us(self.share_milli, start_us, stretch.end_us)
-                    * u128::from(stretch.price_per_gpu_hour_micro)
+        self.price_intervals(granted_us, until_us)
+            .map(|interval| {
+                let start_us = interval.start_us.max(since_us);
+                gpu_milli_us(self.share_milli, start_us, interval.end_us)
+                    * u128::from(interval.price_per_gpu_hour_micro)
             })
             .sum()
     }
 
     /// The stretches at one price of a grant held from `start_us` until `end_us`: at least one, without
     /// a gap. Prices of after its end count for nothing: it may have ended before that was known.
-    pub fn stretches(&self, start_us: u64, end_us: u64) -> impl Iterator<Item = Stretch> {
+    pub fn price_intervals(
+        &self,
+        start_us: u64,
+        end_us: u64,
+    ) -> impl Iterator<Item = PriceInterval> {
         let later = || {
             let prices = self.later_prices.iter();
             prices.take_while(move |later| later.from_us <= end_us)
         };
-        let begins = std::iter::once((start_us, self.price_per_gpu_hour_micro))
+        let starts = std::iter::once((start_us, self.price_per_gpu_hour_micro))
             .chain(later().map(|later| (later.from_us, later.price_per_gpu_hour_micro)));
         let ends = later()
             .map(|later| later.from_us)
             .chain(std::iter::once(end_us));
-        begins
-            .zip(ends)
-            .map(|((start_us, price_per_gpu_hour_micro), end_us)| Stretch {
+        starts.zip(ends).map(
+            |((start_us, price_per_gpu_hour_micro), end_us)| PriceInterval {
                 start_us,
                 end_us,
                 price_per_gpu_hour_micro,
-            })
+            },
+        )
     }
 }

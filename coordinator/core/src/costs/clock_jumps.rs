@@ -4,15 +4,20 @@
 //! nodes know better: they measure by a clock that nobody sets.
 
 use crate::state::State;
-use platform_spec::{MemberKey, NodeName};
+use platform_spec::{NodeName, RankKey};
 
 /// Less may be a report that was long under way, and costs little.
-const LEAST_JUMP_US: u64 = 600 * 1_000_000;
+const MIN_JUMP_US: u64 = 600 * 1_000_000;
 
 impl State {
     /// A node has held a live member for so long. Where the log says much more, the attempt began so much later by the
     /// clock as it is now. Answers whether it did.
-    pub(crate) fn pass_over_jump(&mut self, key: MemberKey, node: &NodeName, held_us: u64) -> bool {
+    pub(crate) fn correct_clock_jump(
+        &mut self,
+        key: RankKey,
+        node: &NodeName,
+        held_us: u64,
+    ) -> bool {
         let began_us = self.time_us.saturating_sub(held_us);
         let attempt = self.runs.get(&key.run).and_then(|run| run.last_attempt());
         let Some(attempt) = attempt else {
@@ -25,11 +30,11 @@ impl State {
         let placed_us = attempt.placed_us;
         if member.node != *node
             || member.released_us.is_some()
-            || began_us < placed_us.saturating_add(LEAST_JUMP_US)
+            || began_us < placed_us.saturating_add(MIN_JUMP_US)
         {
             return false;
         }
-        self.take_back(key, placed_us, began_us);
+        self.refund_budgets(key, placed_us, began_us);
         let run = self.runs.get_mut(&key.run);
         if let Some(attempt) = run.and_then(|run| run.attempts.last_mut()) {
             attempt.placed_us = began_us;
@@ -39,11 +44,11 @@ impl State {
             });
             let members = attempt.members.iter_mut();
             for grant in members.flat_map(|member| &mut member.devices) {
-                grant.begin_at(began_us);
+                grant.shift_start(began_us);
             }
         }
-        self.note_placed(key.run);
-        self.note_end(key.run);
+        self.index_placement(key.run);
+        self.mark_end_time_changed(key.run);
         true
     }
 }

@@ -1,6 +1,6 @@
 //! Computes the ledger rows of a run.
 
-use crate::runs::{Attempt, Member, Run};
+use crate::runs::{Attempt, Rank, Run};
 use crate::state::State;
 use platform_spec::{LedgerRow, PoolName};
 
@@ -53,7 +53,7 @@ pub(crate) fn closed_ledger_rows(run: &Run) -> Vec<LedgerRow> {
 fn rows_where(
     run: &Run,
     attempt: &Attempt,
-    keep: impl Fn(&Member) -> bool,
+    keep: impl Fn(&Rank) -> bool,
     now_us: u64,
 ) -> Vec<LedgerRow> {
     (0_u32..)
@@ -76,10 +76,10 @@ pub(crate) fn ledger_rows(
     run: &Run,
     attempt: &Attempt,
     rank: u32,
-    member: &Member,
+    member: &Rank,
     end_us: u64,
 ) -> Vec<LedgerRow> {
-    let blank = LedgerRow {
+    let template = LedgerRow {
         run: run.id,
         run_name: run.spec.name.clone(),
         attempt: attempt.number,
@@ -103,14 +103,14 @@ pub(crate) fn ledger_rows(
         price_per_gpu_hour_micro: 0,
     };
     if member.devices.is_empty() {
-        return vec![blank];
+        return vec![template];
     }
     member
         .devices
         .iter()
         .flat_map(|grant| {
             grant
-                .stretches(attempt.placed_us, end_us)
+                .price_intervals(attempt.placed_us, end_us)
                 .map(|stretch| LedgerRow {
                     device: Some(grant.device.clone()),
                     device_model: Some(grant.model.clone()),
@@ -120,7 +120,7 @@ pub(crate) fn ledger_rows(
                     start_us: stretch.start_us,
                     end_us: stretch.end_us,
                     price_per_gpu_hour_micro: stretch.price_per_gpu_hour_micro,
-                    ..blank.clone()
+                    ..template.clone()
                 })
         })
         .collect()

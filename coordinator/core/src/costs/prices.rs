@@ -2,19 +2,19 @@
 
 use crate::nodes::Node;
 use crate::state::State;
-use coordinator_admission::{Refusal, discount_percent};
-use platform_spec::{MemberPhase, Policy, ScheduledPrice};
+use coordinator_admission::{Rejection, discount_percent};
+use platform_spec::{Policy, RankPhase, ScheduledPrice};
 
 /// Prices to come: a few changes a year of a few dozen models.
-const MOST_SCHEDULED_PRICES: usize = 512;
-const LONGEST_MODEL: usize = 128;
+const MAX_SCHEDULED_PRICES: usize = 512;
+const MAX_GPU_MODEL_BYTES: usize = 128;
 /// At most so much of the time before an outage is charged to nobody.
-const STILL_FOR_US: u64 = 60 * 1_000_000;
+const BILLING_TICK_INTERVAL_US: u64 = 60 * 1_000_000;
 
 impl State {
     /// Whether something takes effect by this moment that no command brings: a price to come, or
     /// something of a budget.
-    pub fn is_due(&self, now_us: u64) -> bool {
+    pub fn has_due_cost_event(&self, now_us: u64) -> bool {
         let price = self.policy.scheduled_prices.first();
         price
             .map(|price| price.from_us)
@@ -25,14 +25,15 @@ impl State {
 
     /// Whether something is charged by the hour while the log has stood still for a while. After an outage of the whole
     /// platform, runs on nodes that do not come back are charged until its newest entry: it must not be hours old.
-    pub fn is_still(&self, now_us: u64) -> bool {
-        let holds = |node: &Node| !node.members.is_empty();
-        now_us.saturating_sub(self.time_us) >= STILL_FOR_US && self.nodes.values().any(holds)
+    pub fn needs_billing_tick(&self, now_us: u64) -> bool {
+        let is_busy = |node: &Node| !node.members.is_empty();
+        now_us.saturating_sub(self.time_us) >= BILLING_TICK_INTERVAL_US
+            && self.nodes.values().any(is_busy)
     }
 
     /// Puts in effect what was due by now, each price from its own moment: an entry that comes late
     /// changes nothing of what is charged.
-    pub(crate) fn bring_prices_into_effect(&mut self) {
+    pub(crate) fn apply_due_prices(&mut self) {
         let due = self
             .policy
             .scheduled_prices
@@ -48,14 +49,14 @@ impl State {
             self.policy
                 .gpu_hour_price_micro
                 .insert(price.gpu_model, price.price_per_gpu_hour_micro);
-            self.charge_live_grants(price.from_us);
+            self.reprice_live_grants(price.from_us);
             self.record_prices(price.from_us);
         }
     }
 
     /// Charges every live grant by the policy in force, from a moment on that is not before anything
     /// that has happened to it.
-    pub(crate) fn charge_live_grants(&mut self, from_us: u64) {
+    pub(crate) fn reprice_live_grants(&mut self, from_us: u64) {
         let mut changed = Vec::new();
         for id in &self.derived.active {
             let Some(run) = self.runs.get_mut(id) else {
@@ -66,26 +67,26 @@ impl State {
                 continue;
             };
             let granted_us = attempt.placed_us;
-            let (mut less, mut more) = (0, 0);
+            let (mut old_rate, mut new_rate) = (0, 0);
             for grant in attempt
                 .members
                 .iter_mut()
-                .filter(|member| member.phase != MemberPhase::Ended)
+                .filter(|member| member.phase != RankPhase::Ended)
                 .flat_map(|member| &mut member.devices)
             {
                 let price = self.policy.charged_price_micro(&grant.model, discount);
                 if price != grant.price_now_micro() {
-                    less += grant.charge_rate();
+                    old_rate += grant.charge_rate();
                     grant.charge_from(granted_us, from_us, price);
-                    more += grant.charge_rate();
+                    new_rate += grant.charge_rate();
                 }
             }
-            if less != more {
-                changed.push((run.tenant.clone(), run.spec.clone(), less, more));
+            if old_rate != new_rate {
+                changed.push((run.tenant.clone(), run.spec.clone(), old_rate, new_rate));
             }
         }
-        for (tenant, spec, less, more) in changed {
-            self.count_charge(&tenant, &spec, from_us, less, more);
+        for (tenant, spec, old_rate, new_rate) in changed {
+            self.update_charge_rate(&tenant, &spec, from_us, old_rate, new_rate);
         }
     }
 
@@ -93,28 +94,29 @@ impl State {
     pub(crate) fn check_scheduled_prices(
         &self,
         policy: &Policy,
-    ) -> Result<Vec<ScheduledPrice>, Refusal> {
+    ) -> Result<Vec<ScheduledPrice>, Rejection> {
         let mut prices = policy.scheduled_prices.clone();
         prices.sort_unstable();
-        if prices.len() > MOST_SCHEDULED_PRICES {
-            return Err(
-                Refusal::invalid(format!("{} prices to come are too many", prices.len()))
-                    .allowed(format!("up to {MOST_SCHEDULED_PRICES}")),
-            );
+        if prices.len() > MAX_SCHEDULED_PRICES {
+            return Err(Rejection::invalid(format!(
+                "{} prices to come are too many",
+                prices.len()
+            ))
+            .allowed(format!("up to {MAX_SCHEDULED_PRICES}")));
         }
         for price in &prices {
             let model = &price.gpu_model;
             if model.is_empty()
-                || model.len() > LONGEST_MODEL
+                || model.len() > MAX_GPU_MODEL_BYTES
                 || model.chars().any(char::is_control)
             {
                 return Err(
-                    Refusal::invalid(format!("GPU model {model:?} is not valid"))
-                        .allowed(format!("1 to {LONGEST_MODEL} bytes, as in A100-80G")),
+                    Rejection::invalid(format!("GPU model {model:?} is not valid"))
+                        .allowed(format!("1 to {MAX_GPU_MODEL_BYTES} bytes, as in A100-80G")),
                 );
             }
             if price.from_us <= self.time_us {
-                return Err(Refusal::refused(format!(
+                return Err(Rejection::refused(format!(
                     "the price of {model} cannot be in effect from {}: that has passed, and what was charged stays",
                     policy.time_zone.text(price.from_us)
                 ))
@@ -125,7 +127,7 @@ impl State {
         if let Some(pair) = prices.windows(2).find(|pair| {
             (pair[0].from_us, &pair[0].gpu_model) == (pair[1].from_us, &pair[1].gpu_model)
         }) {
-            return Err(Refusal::invalid(format!(
+            return Err(Rejection::invalid(format!(
                 "{} has two prices from {}",
                 pair[0].gpu_model,
                 policy.time_zone.text(pair[0].from_us)

@@ -12,7 +12,7 @@ impl State {
     }
 
     /// Records what the events of a command have changed.
-    pub(crate) fn follow_finance(&mut self, events: &[Event]) {
+    pub(crate) fn update_finance_history(&mut self, events: &[Event]) {
         if self.rules < PEOPLE_LEVEL {
             return;
         }

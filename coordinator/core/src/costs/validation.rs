@@ -1,35 +1,35 @@
 //! Which discounts, cost centres and shared cost a policy may have.
 
 use coordinator_admission::quotas::TenantTree;
-use coordinator_admission::{Refusal, Selector, ensure, list};
+use coordinator_admission::{Rejection, Selector, ensure, list};
 use platform_spec::{Policy, SharedCost, TenantName, is_name};
 
 /// Discounts are looked through for each run that starts.
-const MOST_DISCOUNTS: usize = 200;
-const MOST_COST_CENTRE_RULES: usize = 2_000;
-const LONGEST_TEXT: usize = 128;
+const MAX_DISCOUNTS: usize = 200;
+const MAX_COST_CENTRE_RULES: usize = 2_000;
+const MAX_TEXT_BYTES: usize = 128;
 /// A thousand million of any currency.
-const MOST_PLATFORM_COST_MICRO: u64 = 1_000_000_000_000_000;
+const MAX_PLATFORM_COST_MICRO: u64 = 1_000_000_000_000_000;
 
 /// Refuses rules that could never match, and values out of range.
-pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Refusal> {
+pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
     let finance = &policy.finance;
-    for (count, most, what) in [
-        (finance.discounts.len(), MOST_DISCOUNTS, "discounts"),
+    for (count, max, what) in [
+        (finance.discounts.len(), MAX_DISCOUNTS, "discounts"),
         (
             finance.cost_centres.len(),
-            MOST_COST_CENTRE_RULES,
+            MAX_COST_CENTRE_RULES,
             "rules for cost centres",
         ),
     ] {
-        ensure(count <= most, || {
-            Refusal::invalid(format!("{count} {what} are too many"))
-                .allowed(format!("up to {most}"))
+        ensure(count <= max, || {
+            Rejection::invalid(format!("{count} {what} are too many"))
+                .allowed(format!("up to {max}"))
         })?;
     }
     let check_tenant = |name: &str| {
         ensure(tenants.contains_key(name), || {
-            Refusal::invalid(format!("tenant {name:?} does not exist"))
+            Rejection::invalid(format!("tenant {name:?} does not exist"))
                 .allowed(list(tenants.keys().map(TenantName::as_str)))
                 .hint("see the tenants with: platform tenants list")
         })
@@ -39,7 +39,7 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Refusal> {
             Some(Selector::Tenant(name)) => check_tenant(name)?,
             Some(Selector::Priority(class)) => {
                 ensure(policy.priority_classes.contains_key(class), || {
-                    Refusal::invalid(format!(
+                    Rejection::invalid(format!(
                         "priority class {class:?} has a discount and does not exist"
                     ))
                     .allowed(list(policy.priority_classes.keys().map(String::as_str)))
@@ -51,13 +51,13 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Refusal> {
             // Users choose their own tags.
             Some(Selector::Tag(..)) | None => {
                 return Err(
-                    Refusal::invalid(format!("{selector:?} cannot have a discount"))
+                    Rejection::invalid(format!("{selector:?} cannot have a discount"))
                         .allowed("tenant:NAME, priority:CLASS"),
                 );
             }
         }
         ensure((1..=100).contains(percent), || {
-            Refusal::invalid(format!("a discount of {percent} % is out of range"))
+            Rejection::invalid(format!("a discount of {percent} % is out of range"))
                 .allowed("1 to 100")
         })?;
     }
@@ -67,7 +67,7 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Refusal> {
             Some(Selector::Tag(key, value)) if is_name(key) && is_text(value) => {}
             _ => {
                 return Err(
-                    Refusal::invalid(format!("{selector:?} cannot have a cost centre"))
+                    Rejection::invalid(format!("{selector:?} cannot have a cost centre"))
                         .allowed("tenant:NAME, tag:KEY=VALUE"),
                 );
             }
@@ -75,8 +75,8 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Refusal> {
         ensure(
             is_text(centre) && centre.starts_with(char::is_alphanumeric),
             || {
-                Refusal::invalid(format!("cost centre {centre:?} is not valid")).allowed(format!(
-                    "up to {LONGEST_TEXT} bytes of text that begins with a letter or digit"
+                Rejection::invalid(format!("cost centre {centre:?} is not valid")).allowed(format!(
+                    "up to {MAX_TEXT_BYTES} bytes of text that begins with a letter or digit"
                 ))
             },
         )?;
@@ -84,15 +84,15 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Refusal> {
     ensure(
         finance.shared_cost != SharedCost::Even || !finance.cost_centres.is_empty(),
         || {
-            Refusal::invalid("shared cost is to be spread evenly, and there is no cost centre")
+            Rejection::invalid("shared cost is to be spread evenly, and there is no cost centre")
                 .hint("add one with: --cost-centre tenant:NAME=CENTRE")
         },
     )?;
     ensure(
-        finance.platform_cost_micro <= MOST_PLATFORM_COST_MICRO,
+        finance.platform_cost_micro <= MAX_PLATFORM_COST_MICRO,
         || {
             let millionths = finance.platform_cost_micro;
-            Refusal::invalid(format!(
+            Rejection::invalid(format!(
                 "a platform cost of {millionths} millionths is out of range"
             ))
             .allowed("0 to 1000000000")
@@ -101,5 +101,5 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Refusal> {
 }
 
 fn is_text(text: &str) -> bool {
-    (1..=LONGEST_TEXT).contains(&text.len()) && !text.chars().any(char::is_control)
+    (1..=MAX_TEXT_BYTES).contains(&text.len()) && !text.chars().any(char::is_control)
 }

@@ -5,30 +5,33 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Held runs and arrays by what they wait for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Followers {
-    by_awaited: BTreeMap<Submission, BTreeSet<Submission>>,
+pub struct Dependents {
+    by_dependency: BTreeMap<Submission, BTreeSet<Submission>>,
 }
 
-impl Followers {
-    pub(super) fn insert(&mut self, awaited: Submission, follower: Submission) {
-        self.by_awaited.entry(awaited).or_default().insert(follower);
+impl Dependents {
+    pub(super) fn insert(&mut self, dependency: Submission, dependent: Submission) {
+        self.by_dependency
+            .entry(dependency)
+            .or_default()
+            .insert(dependent);
     }
 
-    pub(super) fn remove(&mut self, awaited: Submission, follower: Submission) {
-        if let Some(followers) = self.by_awaited.get_mut(&awaited) {
-            followers.remove(&follower);
-            if followers.is_empty() {
-                self.by_awaited.remove(&awaited);
+    pub(super) fn remove(&mut self, dependency: Submission, dependent: Submission) {
+        if let Some(dependents) = self.by_dependency.get_mut(&dependency) {
+            dependents.remove(&dependent);
+            if dependents.is_empty() {
+                self.by_dependency.remove(&dependency);
             }
         }
     }
 
-    pub(super) fn of(&self, awaited: Submission) -> Vec<Submission> {
-        let followers = self.by_awaited.get(&awaited);
-        followers.into_iter().flatten().copied().collect()
+    pub(super) fn of(&self, dependency: Submission) -> Vec<Submission> {
+        let dependents = self.by_dependency.get(&dependency);
+        dependents.into_iter().flatten().copied().collect()
     }
 
     pub(crate) fn clear(&mut self) {
-        self.by_awaited.clear();
+        self.by_dependency.clear();
     }
 }

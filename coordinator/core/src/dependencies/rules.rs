@@ -7,66 +7,68 @@
 
 use crate::runs::{Cancellation, RunOutcome, RunPhase};
 use crate::state::{Event, State};
-use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{Condition, Dependency, Submission, TenantName, WorkloadSpec};
+use coordinator_admission::{Rejection, RejectionKind};
+use platform_spec::{Dependency, DependencyCondition, Submission, TenantName, WorkloadSpec};
 use std::sync::Arc;
 
 /// The most that one run may follow: each is looked at whenever one of them ends.
-pub const MOST_DEPENDENCIES: usize = 100;
+pub const MAX_DEPENDENCIES: usize = 100;
 
 /// In whose name a run ends that can never start.
 const PLATFORM: &str = "the platform";
 
 /// What may still become of a run or an array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outlook {
+enum DependencyStatus {
     /// It goes on, and may end well.
-    Open,
+    Pending,
     /// It goes on, and will not have ended well: an element has not.
-    Spoilt,
+    Failing,
     /// It ended well. So did what is not there any more, for its followers would have ended with it.
     Succeeded,
     /// It ended otherwise.
-    Over,
+    Failed,
 }
 
-impl Outlook {
-    fn meets(self, condition: Condition) -> bool {
+impl DependencyStatus {
+    fn meets(self, condition: DependencyCondition) -> bool {
         match condition {
-            Condition::Ok => self == Self::Succeeded,
-            Condition::Any => matches!(self, Self::Succeeded | Self::Over),
+            DependencyCondition::Ok => self == Self::Succeeded,
+            DependencyCondition::Any => matches!(self, Self::Succeeded | Self::Failed),
         }
     }
 
-    fn never_meets(self, condition: Condition) -> bool {
-        condition == Condition::Ok && matches!(self, Self::Spoilt | Self::Over)
+    fn never_meets(self, condition: DependencyCondition) -> bool {
+        condition == DependencyCondition::Ok && matches!(self, Self::Failing | Self::Failed)
     }
 }
 
 impl State {
-    fn outlook(&self, before: Submission) -> Outlook {
+    fn dependency_status(&self, before: Submission) -> DependencyStatus {
         match before {
             Submission::Run(run) => match self.runs.get(&run).map(|run| &run.phase) {
-                Some(RunPhase::Held | RunPhase::Queued | RunPhase::Active) => Outlook::Open,
-                Some(RunPhase::Ended { outcome, .. }) if *outcome != RunOutcome::Succeeded => {
-                    Outlook::Over
+                Some(RunPhase::Held | RunPhase::Queued | RunPhase::Active) => {
+                    DependencyStatus::Pending
                 }
-                Some(RunPhase::Ended { .. }) | None => Outlook::Succeeded,
+                Some(RunPhase::Ended { outcome, .. }) if *outcome != RunOutcome::Succeeded => {
+                    DependencyStatus::Failed
+                }
+                Some(RunPhase::Ended { .. }) | None => DependencyStatus::Succeeded,
             },
-            Submission::Array(array) => match self.derived.array_lines.get(&array) {
-                Some(line) => match (line.is_over(), line.is_spoilt()) {
-                    (false, false) => Outlook::Open,
-                    (false, true) => Outlook::Spoilt,
-                    (true, true) => Outlook::Over,
-                    (true, false) => Outlook::Succeeded,
+            Submission::Array(array) => match self.derived.array_progress.get(&array) {
+                Some(line) => match (line.is_finished(), line.has_failures()) {
+                    (false, false) => DependencyStatus::Pending,
+                    (false, true) => DependencyStatus::Failing,
+                    (true, true) => DependencyStatus::Failed,
+                    (true, false) => DependencyStatus::Succeeded,
                 },
-                None => Outlook::Succeeded,
+                None => DependencyStatus::Succeeded,
             },
         }
     }
 
     /// Why it is no success, in words that follow its name.
-    fn failure_words(&self, before: Submission) -> String {
+    fn describe_failure(&self, before: Submission) -> String {
         match before {
             Submission::Run(run) => match self.runs.get(&run).map(|run| &run.phase) {
                 Some(RunPhase::Ended {
@@ -76,13 +78,13 @@ impl State {
                 _ => "has failed".to_owned(),
             },
             Submission::Array(array) => {
-                let spoilt = self
+                let failed = self
                     .derived
-                    .array_lines
+                    .array_progress
                     .get(&array)
                     .map_or(0, |line| line.failed() + line.cancelled());
-                let elements = if spoilt == 1 { "element" } else { "elements" };
-                format!("has {spoilt} {elements} without success")
+                let elements = if failed == 1 { "element" } else { "elements" };
+                format!("has {failed} {elements} without success")
             }
         }
     }
@@ -92,11 +94,11 @@ impl State {
         &self,
         after: &[Dependency],
         tenant: &TenantName,
-    ) -> Result<(), Refusal> {
-        if after.len() > MOST_DEPENDENCIES {
+    ) -> Result<(), Rejection> {
+        if after.len() > MAX_DEPENDENCIES {
             return Err(
-                Refusal::invalid(format!("the run is to follow {} others", after.len()))
-                    .allowed(format!("at most {MOST_DEPENDENCIES}"))
+                Rejection::invalid(format!("the run is to follow {} others", after.len()))
+                    .allowed(format!("at most {MAX_DEPENDENCIES}"))
                     .hint("put a run between that follows them, and let this one follow that"),
             );
         }
@@ -107,84 +109,89 @@ impl State {
             };
             // Another tenant's is not told from none.
             if owner != Some(tenant) {
-                return Err(Refusal::new(
-                    RefusalKind::NotFound,
+                return Err(Rejection::new(
+                    RejectionKind::NotFound,
                     format!("{before} does not exist"),
                 )
                 .allowed(format!("what tenant {tenant} has submitted before"))
                 .hint("see the runs with: platform runs list"));
             }
-            if self.outlook(*before).never_meets(*condition) {
-                let look = match before {
+            if self.dependency_status(*before).never_meets(*condition) {
+                let command = match before {
                     Submission::Run(run) => format!("platform runs show {run}"),
                     Submission::Array(array) => format!("platform runs list --array {array}"),
                 };
-                return Err(Refusal::refused(format!(
+                return Err(Rejection::refused(format!(
                     "{before} {} already, so what follows its success can never start",
-                    self.failure_words(*before)
+                    self.describe_failure(*before)
                 ))
                 .allowed(format!("what can still succeed, or {before}:any"))
-                .hint(format!("see why with: {look}")));
+                .hint(format!("see why with: {command}")));
             }
         }
         Ok(())
     }
 
     /// What a run with this spec still waits for to end.
-    pub fn awaited_by<'a>(
+    pub fn unmet_dependencies<'a>(
         &'a self,
         spec: &'a WorkloadSpec,
     ) -> impl Iterator<Item = Dependency> + 'a {
-        spec.after
-            .iter()
-            .copied()
-            .filter(|dependency| !self.outlook(dependency.before).meets(dependency.condition))
+        spec.after.iter().copied().filter(|dependency| {
+            !self
+                .dependency_status(dependency.before)
+                .meets(dependency.condition)
+        })
     }
 
     /// Files a run or an array under all that it waits for; false when that is nothing.
-    pub(crate) fn file_under_awaited(&mut self, follower: Submission, spec: &WorkloadSpec) -> bool {
-        let awaited: Vec<Dependency> = self.awaited_by(spec).collect();
-        for dependency in &awaited {
-            self.derived.followers.insert(dependency.before, follower);
+    pub(crate) fn register_dependent(
+        &mut self,
+        dependent: Submission,
+        spec: &WorkloadSpec,
+    ) -> bool {
+        let unmet: Vec<Dependency> = self.unmet_dependencies(spec).collect();
+        for dependency in &unmet {
+            self.derived.dependents.insert(dependency.before, dependent);
         }
-        !awaited.is_empty()
+        !unmet.is_empty()
     }
 
     /// It waits for nothing any more.
-    pub(crate) fn forget_follower(&mut self, follower: Submission, spec: &WorkloadSpec) {
+    pub(crate) fn unregister_dependent(&mut self, dependent: Submission, spec: &WorkloadSpec) {
         for dependency in &spec.after {
-            self.derived.followers.remove(dependency.before, follower);
+            self.derived.dependents.remove(dependency.before, dependent);
         }
     }
 
     /// These have ended, or will not be a success any more: whoever follows them is queued, waits for
     /// others still, or can never start and ends too, and with it whoever follows that. Not recursive,
     /// for such a line has no bound.
-    pub(crate) fn tell_followers(&mut self, mut told: Vec<Submission>) -> Vec<Event> {
+    pub(crate) fn resolve_dependents(&mut self, mut changed: Vec<Submission>) -> Vec<Event> {
         let mut events = Vec::new();
-        while let Some(before) = told.pop() {
-            for follower in self.derived.followers.of(before) {
-                let Some(spec) = self.spec_of(follower) else {
+        while let Some(before) = changed.pop() {
+            for dependent in self.derived.dependents.of(before) {
+                let Some(spec) = self.spec_of(dependent) else {
                     continue;
                 };
-                let outlook = self.outlook(before);
-                let never = spec.after.iter().any(|dependency| {
-                    dependency.before == before && outlook.never_meets(dependency.condition)
+                let status = self.dependency_status(before);
+                let unsatisfiable = spec.after.iter().any(|dependency| {
+                    dependency.before == before && status.never_meets(dependency.condition)
                 });
-                if never {
+                if unsatisfiable {
                     let reason = format!(
                         "{before}, whose success it was to follow, {}",
-                        self.failure_words(before)
+                        self.describe_failure(before)
                     );
-                    events.push(self.end_follower(follower, &spec, reason, &mut told));
+                    events.push(self.cancel_dependent(dependent, &spec, reason, &mut changed));
                     continue;
                 }
-                let awaited: Vec<Dependency> = self.awaited_by(&spec).collect();
-                if awaited.is_empty() {
-                    self.forget_follower(follower, &spec);
-                    events.push(self.release_follower(follower));
-                } else if awaited.iter().all(|dependency| dependency.before != before) {
-                    self.derived.followers.remove(before, follower);
+                let unmet: Vec<Dependency> = self.unmet_dependencies(&spec).collect();
+                if unmet.is_empty() {
+                    self.unregister_dependent(dependent, &spec);
+                    events.push(self.queue_dependent(dependent));
+                } else if unmet.iter().all(|dependency| dependency.before != before) {
+                    self.derived.dependents.remove(before, dependent);
                 }
             }
         }
@@ -200,8 +207,8 @@ impl State {
     }
 
     /// Queues what has waited for others.
-    fn release_follower(&mut self, follower: Submission) -> Event {
-        match follower {
+    fn queue_dependent(&mut self, dependent: Submission) -> Event {
+        match dependent {
             Submission::Run(run) => {
                 self.queue(run);
                 Event::RunQueued {
@@ -218,27 +225,27 @@ impl State {
     }
 
     /// Ends what can never start, and names what has ended with it.
-    fn end_follower(
+    fn cancel_dependent(
         &mut self,
-        follower: Submission,
+        dependent: Submission,
         spec: &WorkloadSpec,
         reason: String,
-        told: &mut Vec<Submission>,
+        changed: &mut Vec<Submission>,
     ) -> Event {
         let cancellation = Cancellation {
             by: PLATFORM.to_owned(),
             reason: Some(reason),
         };
-        self.forget_follower(follower, spec);
-        told.push(follower);
-        match follower {
+        self.unregister_dependent(dependent, spec);
+        changed.push(dependent);
+        match dependent {
             Submission::Run(run) => {
-                self.end_waiting(run, cancellation);
+                self.cancel_waiting(run, cancellation);
                 Event::RunEnded { run }
             }
             Submission::Array(id) => {
                 if let Some(array) = self.arrays.get(&id).cloned() {
-                    told.extend(self.end_waiting_elements(&array, &cancellation));
+                    changed.extend(self.end_waiting_elements(&array, &cancellation));
                 }
                 Event::ArrayChanged { array: id }
             }
@@ -247,19 +254,19 @@ impl State {
 
     /// I6: whoever follows others waits exactly until they have ended as asked, and is filed under them.
     /// `fresh` is this state with what is derived made anew.
-    pub(crate) fn followers_wait_for_what_went_before(&self, fresh: &Self) -> Vec<String> {
-        let mut wrong = self.dependencies_that_do_not_hold();
-        if fresh.derived.followers != self.derived.followers {
-            wrong.push(format!(
+    pub(crate) fn check_dependency_invariants(&self, fresh: &Self) -> Vec<String> {
+        let mut violations = self.dependency_violations();
+        if fresh.derived.dependents != self.derived.dependents {
+            violations.push(format!(
                 "{:?} filed, {:?} wait",
-                self.derived.followers, fresh.derived.followers
+                self.derived.dependents, fresh.derived.dependents
             ));
         }
-        wrong
+        violations
     }
 
-    fn dependencies_that_do_not_hold(&self) -> Vec<String> {
-        let mut wrong = Vec::new();
+    fn dependency_violations(&self) -> Vec<String> {
+        let mut violations = Vec::new();
         for run in self.runs.values() {
             for dependency in &run.spec.after {
                 let last = match dependency.before {
@@ -267,24 +274,24 @@ impl State {
                     Submission::Array(array) => array.first_run(),
                 };
                 if last >= run.id {
-                    wrong.push(format!("{} follows {dependency}, which came later", run.id));
+                    violations.push(format!("{} follows {dependency}, which came later", run.id));
                 }
-                let never = self
-                    .outlook(dependency.before)
+                let unsatisfiable = self
+                    .dependency_status(dependency.before)
                     .never_meets(dependency.condition);
                 // An element that was told to stop has its grace.
-                let goes_on = matches!(run.phase, RunPhase::Held | RunPhase::Queued);
-                if never && goes_on {
-                    wrong.push(format!("{} goes on, and {dependency} did not hold", run.id));
+                let is_waiting = matches!(run.phase, RunPhase::Held | RunPhase::Queued);
+                if unsatisfiable && is_waiting {
+                    violations.push(format!("{} goes on, and {dependency} did not hold", run.id));
                 }
             }
-            let waits = self.awaited_by(&run.spec).next().is_some();
+            let waits = self.unmet_dependencies(&run.spec).next().is_some();
             let held = run.phase == RunPhase::Held;
-            let for_its_array = run.element.is_some() && held && !waits;
-            if held != (waits && !run.is_ended()) && !for_its_array {
-                wrong.push(format!("{}: held {held}, waits for others {waits}", run.id));
+            let held_by_array = run.element.is_some() && held && !waits;
+            if held != (waits && !run.is_ended()) && !held_by_array {
+                violations.push(format!("{}: held {held}, waits for others {waits}", run.id));
             }
         }
-        wrong
+        violations
     }
 }

@@ -1,12 +1,12 @@
 //! What is asked of served models.
 
-use super::types::{self, FallenAccuracy};
-use crate::audit::{Record, release};
-use crate::state::{Applied, Event, Outcome, State};
+use super::types::{self, AccuracyDrop};
+use crate::audit::{Record, release_subject};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::releases::DeployRequest;
 use platform_spec::{
-    DEPLOYMENTS_LEVEL, HEALTH_LEVEL, INTEGRITY_LEVEL, MEASURED_LEVEL, ModelName, PIPELINES_LEVEL,
-    Role, TenantName, UserName,
+    DEPLOYMENTS_LEVEL, HEALTH_LEVEL, INTEGRITY_LEVEL, MEASURED_MEMORY_LEVEL, ModelName,
+    PIPELINES_LEVEL, Role, TenantName, UserName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -24,24 +24,24 @@ pub struct Deploy {
     pub role: Role,
 }
 
-impl Applied for Deploy {
+impl CommandHandler for Deploy {
     fn feature_level(&self) -> u32 {
         let score = self.request.score.as_ref();
         if score.is_some_and(|score| score.flaw.is_some()) {
             INTEGRITY_LEVEL
         } else if self.request.awaits_measure {
-            MEASURED_LEVEL
+            MEASURED_MEMORY_LEVEL
         } else {
             DEPLOYMENTS_LEVEL
         }
     }
 
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         state.deploy(&self.request, &self.tenant, &self.user, self.role, actor)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.request.model, self.request.version)
+        release_subject(&self.request.model, self.request.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -77,30 +77,30 @@ pub struct Consent {
     pub token: String,
 }
 
-impl Applied for Consent {
+impl CommandHandler for Consent {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
-        let said = types::Consent {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
+        let decision = types::ApprovalDecision {
             by: self.user.clone(),
             at_us: state.time_us,
             agrees: self.agrees,
             reason: self.reason.clone(),
         };
-        state.consent(
+        state.decide_approval(
             &self.model,
             self.version,
             &self.digest,
-            said,
+            decision,
             &self.token,
             actor,
         )
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -127,12 +127,12 @@ pub struct JudgeCanary {
     pub seen: String,
 }
 
-impl Applied for JudgeCanary {
+impl CommandHandler for JudgeCanary {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let JudgeCanary {
             model,
             version,
@@ -140,11 +140,11 @@ impl Applied for JudgeCanary {
             is_good,
             seen,
         } = self;
-        Ok(state.judge_canary(model, *version, *canary_percent, *is_good, seen))
+        Ok(state.apply_canary_result(model, *version, *canary_percent, *is_good, seen))
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -168,12 +168,12 @@ pub struct Scale {
     pub reason: Option<String>,
 }
 
-impl Applied for Scale {
+impl CommandHandler for Scale {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.scale(
             &self.model,
             self.version,
@@ -183,7 +183,7 @@ impl Applied for Scale {
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -204,17 +204,17 @@ pub struct Shadow {
     pub percent: u32,
 }
 
-impl Applied for Shadow {
+impl CommandHandler for Shadow {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.shadow(&self.model, self.version, self.percent)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -233,17 +233,17 @@ pub struct Autoscale {
     pub replicas: u32,
 }
 
-impl Applied for Autoscale {
+impl CommandHandler for Autoscale {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.autoscale(&self.model, self.version, self.replicas)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -262,17 +262,17 @@ pub struct NoteMemory {
     pub memory_mib: u64,
 }
 
-impl Applied for NoteMemory {
+impl CommandHandler for NoteMemory {
     fn feature_level(&self) -> u32 {
-        MEASURED_LEVEL
+        MEASURED_MEMORY_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.note_memory(&self.model, self.version, self.memory_mib)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.record_measured_memory(&self.model, self.version, self.memory_mib)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -291,17 +291,17 @@ pub struct NoteDrift {
     pub columns: BTreeSet<String>,
 }
 
-impl Applied for NoteDrift {
+impl CommandHandler for NoteDrift {
     fn feature_level(&self) -> u32 {
         HEALTH_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.note_drift(&self.model, self.version, &self.columns)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.record_drift(&self.model, self.version, &self.columns)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -317,20 +317,20 @@ pub struct NoteAccuracy {
     /// Its version.
     pub version: u64,
     /// Absent: it has recovered.
-    pub fallen: Option<FallenAccuracy>,
+    pub fallen: Option<AccuracyDrop>,
 }
 
-impl Applied for NoteAccuracy {
+impl CommandHandler for NoteAccuracy {
     fn feature_level(&self) -> u32 {
         PIPELINES_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.note_accuracy(&self.model, self.version, self.fallen)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.record_accuracy(&self.model, self.version, self.fallen)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -349,17 +349,17 @@ pub struct Pause {
     pub is_paused: bool,
 }
 
-impl Applied for Pause {
+impl CommandHandler for Pause {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.pause(&self.model, self.version, self.is_paused)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, _state: &State) -> Record {
@@ -376,12 +376,12 @@ pub struct RollBack {
     pub reason: String,
 }
 
-impl Applied for RollBack {
+impl CommandHandler for RollBack {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.roll_back(&self.model)
     }
 
@@ -405,18 +405,18 @@ pub struct StopServing {
     pub reason: Option<String>,
 }
 
-impl Applied for StopServing {
+impl CommandHandler for StopServing {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.stop_serving(&self.model, self.version)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
         match self.version {
-            Some(version) => release(&self.model, version),
+            Some(version) => release_subject(&self.model, version),
             None => self.model.to_string(),
         }
     }

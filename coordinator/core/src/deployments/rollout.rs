@@ -8,77 +8,77 @@ use super::rules::changed;
 use super::types::{CANARY_WEIGHTS_PERCENT, Deployment, Release, ReleasePhase};
 use crate::audit::{self, Record};
 use crate::nodes::NodeCondition;
-use crate::runs::{Cancellation, Member, MemberEnd, Run, RunOutcome, RunPhase, StopReason};
-use crate::state::{Event, Outcome, State};
+use crate::runs::{Cancellation, Rank, RankEnd, Run, RunOutcome, RunPhase, StopReason};
+use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::releases::Goal;
 use platform_spec::{ModelName, RunId, TenantName, WorkloadSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Replicas in a row that may end before any was ready: after that the model is at fault.
-const MOST_UNREADY_ENDS: u32 = 3;
+const MAX_STARTUP_FAILURES: u32 = 3;
 /// Who stops replicas that are not wanted any more.
 const DEPLOYMENT: &str = "its deployment";
 
 /// What a release lacks or has too much of.
-struct Standing {
+struct ReplicaSets {
     /// Replicas that take requests, on nodes that stay.
     ready: BTreeSet<RunId>,
     /// Others that are on their way there.
-    coming: BTreeSet<RunId>,
+    starting: BTreeSet<RunId>,
     /// On nodes that are drained: they serve until others do.
-    leaving: BTreeSet<RunId>,
+    draining: BTreeSet<RunId>,
 }
 
 impl State {
     /// Moves on every release that these events concern, and adds what came of it.
-    pub(crate) fn follow_runs(&mut self, events: &mut Vec<Event>) {
+    pub(crate) fn reconcile_deployments(&mut self, events: &mut Vec<Event>) {
         if self.deployments.is_empty() {
             return;
         }
-        let mut looked_at = 0;
-        let mut concerned = BTreeSet::new();
+        let mut processed = 0;
+        let mut affected = BTreeSet::new();
         loop {
-            for event in &events[looked_at..] {
-                self.note_concerned(event, &mut concerned);
+            for event in &events[processed..] {
+                self.collect_affected_models(event, &mut affected);
             }
-            looked_at = events.len();
-            let Some(model) = concerned.pop_first() else {
+            processed = events.len();
+            let Some(model) = affected.pop_first() else {
                 return;
             };
-            events.extend(self.advance(&model));
+            events.extend(self.reconcile_deployment(&model));
         }
     }
 
-    fn note_concerned(&self, event: &Event, concerned: &mut BTreeSet<ModelName>) {
-        let of_run = |run: &RunId| {
+    fn collect_affected_models(&self, event: &Event, affected: &mut BTreeSet<ModelName>) {
+        let model_of = |run: &RunId| {
             let spec = &self.runs.get(run)?.spec;
             spec.serving?;
             ModelName::new(spec.model.as_deref()?).ok()
         };
         match event {
             Event::RunEnded { run } | Event::RunQueued { run, .. } | Event::RunPlaced { run } => {
-                concerned.extend(of_run(run));
+                affected.extend(model_of(run));
             }
-            Event::MemberChanged { key, .. } => concerned.extend(of_run(&key.run)),
+            Event::MemberChanged { key, .. } => affected.extend(model_of(&key.run)),
             Event::NodeChanged { node } => {
                 let members = self
                     .nodes
                     .get(node)
                     .into_iter()
                     .flat_map(|node| &node.members);
-                concerned.extend(members.filter_map(|key| of_run(&key.run)));
+                affected.extend(members.filter_map(|key| model_of(&key.run)));
             }
             // Told by whoever asked for the change. What follows from it tells of itself below.
             Event::DeploymentChanged { model, .. } => {
-                concerned.insert(model.clone());
+                affected.insert(model.clone());
             }
             _ => {}
         }
     }
 
     /// Looks at every release of a model once. Tells of a change only where there is one, so that this ends.
-    fn advance(&mut self, model: &ModelName) -> Vec<Event> {
+    fn reconcile_deployment(&mut self, model: &ModelName) -> Vec<Event> {
         // Taken out while runs are made and stopped, which looks at all the rest of the state.
         let Some(mut deployment) = self.deployments.remove(model) else {
             return Vec::new();
@@ -87,7 +87,7 @@ impl State {
         let mut events = Vec::new();
         let versions: Vec<u64> = deployment.releases.keys().copied().collect();
         for version in versions {
-            self.advance_release(&mut deployment, version, &mut events);
+            self.reconcile_release(&mut deployment, version, &mut events);
         }
         let has_changed = deployment != before;
         if has_changed {
@@ -111,7 +111,7 @@ impl State {
             for step in release.steps.iter().skip(known) {
                 let canary_percent =
                     Some(step.canary_percent).filter(|_| step.phase == ReleasePhase::Promoting);
-                let detail = if self.audits_records() {
+                let detail = if self.uses_json_audit() {
                     Record::default()
                         .with("phase", step.phase.as_str())
                         .with("canary_percent", &canary_percent)
@@ -130,14 +130,14 @@ impl State {
                 self.push_audit(
                     "leader",
                     "release.step",
-                    audit::release(&after.model, *version),
+                    audit::release_subject(&after.model, *version),
                     detail,
                 );
             }
         }
     }
 
-    fn advance_release(
+    fn reconcile_release(
         &mut self,
         deployment: &mut Deployment,
         version: u64,
@@ -151,29 +151,30 @@ impl State {
         if release.phase == ReleasePhase::Validating {
             match release.validation.and_then(|run| self.runs.get(&run)) {
                 None => {
-                    let made = self.make_run(release.spec.validation(), &tenant, release, None);
-                    match made {
+                    let created =
+                        self.create_release_run(release.spec.validation(), &tenant, release, None);
+                    match created {
                         Ok((run, event)) => {
                             release.validation = Some(run);
                             events.push(event);
                         }
-                        Err(why) => release.fail(why, time_us),
+                        Err(reason) => release.fail(reason, time_us),
                     }
                 }
-                Some(run) => match validated(run) {
+                Some(run) => match validation_result(run) {
                     None => {}
                     Some(Ok(()))
                         if release.spec.request.awaits_measure
                             && release.measured_mib.is_none() => {}
                     Some(Ok(())) => release.enter(ReleasePhase::Starting, time_us),
-                    Some(Err(why)) => release.fail(why, time_us),
+                    Some(Err(reason)) => release.fail(reason, time_us),
                 },
             }
         }
-        let Some(standing) = self.tend_replicas(&tenant, release, events) else {
+        let Some(replica_sets) = self.reconcile_replicas(&tenant, release, events) else {
             return;
         };
-        let is_ready = standing.ready.len() >= release.replicas as usize;
+        let is_ready = replica_sets.ready.len() >= release.replicas as usize;
         if release.phase == ReleasePhase::Starting && is_ready {
             release.enter(ReleasePhase::Staged, time_us);
         }
@@ -189,33 +190,34 @@ impl State {
     /// Brings a staged release into production: at once where nothing is there that it could do worse than,
     /// else with a part of the requests first.
     fn promote(&self, deployment: &mut Deployment, version: u64) {
-        let rival = deployment
+        let incumbent = deployment
             .production
             .filter(|production| *production != version)
             .and_then(|production| deployment.releases.get(&production));
-        let has_rival = rival.is_some_and(|rival| {
-            rival.phase == ReleasePhase::Serving && rival.runs.iter().any(|run| self.is_ready(*run))
+        let has_incumbent = incumbent.is_some_and(|incumbent| {
+            incumbent.phase == ReleasePhase::Serving
+                && incumbent.runs.iter().any(|run| self.is_replica_ready(*run))
         });
         let time_us = self.time_us;
         let Some(release) = deployment.releases.get_mut(&version) else {
             return;
         };
-        let goes_at_once = release.is_rollback || release.spec.request.bypass_pipeline;
-        if has_rival && !goes_at_once {
+        let skips_canary = release.is_rollback || release.spec.request.bypass_pipeline;
+        if has_incumbent && !skips_canary {
             release.canary_percent = CANARY_WEIGHTS_PERCENT[0];
             release.enter(ReleasePhase::Promoting, time_us);
         } else {
-            take_over(deployment, version, time_us);
+            cut_over(deployment, version, time_us);
         }
     }
 
     /// How much memory a release was tried with; what was said first counts.
-    pub(super) fn note_memory(
+    pub(super) fn record_measured_memory(
         &mut self,
         model: &ModelName,
         version: u64,
         memory_mib: u64,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let release = self.release_mut(model, version)?;
         if release.phase != ReleasePhase::Validating || release.measured_mib.is_some() {
             return Ok(Vec::new());
@@ -225,7 +227,7 @@ impl State {
     }
 
     /// Releases that were tried, and whose replicas wait to hear with how much memory; with the run that tried them.
-    pub fn unmeasured(&self) -> impl Iterator<Item = (&ModelName, u64, RunId)> {
+    pub fn releases_awaiting_measurement(&self) -> impl Iterator<Item = (&ModelName, u64, RunId)> {
         let releases = self.deployments.values().flat_map(|deployment| {
             let releases = deployment.releases.iter();
             releases.map(|(version, release)| (&deployment.model, *version, release))
@@ -235,18 +237,20 @@ impl State {
                 && release.spec.request.awaits_measure
                 && release.measured_mib.is_none();
             let run = self.runs.get(&release.validation.filter(|_| awaits)?)?;
-            validated(run)?.ok().map(|()| (model, version, run.id))
+            validation_result(run)?
+                .ok()
+                .map(|()| (model, version, run.id))
         })
     }
 
     /// A release on trial goes on to its next part of the traffic, or is given up.
-    pub(super) fn judge_canary(
+    pub(super) fn apply_canary_result(
         &mut self,
         model: &ModelName,
         version: u64,
         canary_percent: u32,
         is_good: bool,
-        seen: &str,
+        observations: &str,
     ) -> Vec<Event> {
         let time_us = self.time_us;
         let Some(deployment) = self.deployments.get_mut(model) else {
@@ -261,7 +265,7 @@ impl State {
         };
         if !is_good {
             release.fail(
-                format!("with {canary_percent} % of the requests {seen}"),
+                format!("with {canary_percent} % of the requests {observations}"),
                 time_us,
             );
             return vec![changed(model)];
@@ -274,32 +278,32 @@ impl State {
                 release.canary_percent = percent;
                 release.enter(ReleasePhase::Promoting, time_us);
             }
-            None => take_over(deployment, version, time_us),
+            None => cut_over(deployment, version, time_us),
         }
         vec![changed(model)]
     }
 
     /// Starts replicas that are missing and stops those that are too many. `None` where none are wanted.
-    fn tend_replicas(
+    fn reconcile_replicas(
         &mut self,
         tenant: &TenantName,
         release: &mut Release,
         events: &mut Vec<Event>,
-    ) -> Option<Standing> {
+    ) -> Option<ReplicaSets> {
         let time_us = self.time_us;
-        self.forget_ended(release);
-        if release.phase.wants_replicas() && release.unready_ends >= MOST_UNREADY_ENDS {
+        self.remove_ended_replicas(release);
+        if release.phase.needs_replicas() && release.unready_ends >= MAX_STARTUP_FAILURES {
             let is_new = release.phase == ReleasePhase::Starting;
             if is_new {
                 let last = release.failure.take().unwrap_or_default();
                 release.fail(
-                    format!("{MOST_UNREADY_ENDS} replicas in a row ended before they were ready; the last {last}"),
+                    format!("{MAX_STARTUP_FAILURES} replicas in a row ended before they were ready; the last {last}"),
                     time_us,
                 );
             }
         }
-        let standing = self.standing(release);
-        if !release.phase.wants_replicas() {
+        let replica_sets = self.replica_sets(release);
+        if !release.phase.needs_replicas() {
             let all: Vec<RunId> = release.runs.iter().copied().collect();
             self.stop_replicas(all, events);
             if release.phase == ReleasePhase::Retiring && release.runs.is_empty() {
@@ -307,48 +311,48 @@ impl State {
             }
             return None;
         }
-        let wanted = release.replicas as usize;
-        let there = standing.ready.len() + standing.coming.len();
-        for _ in there..wanted {
+        let desired = release.replicas as usize;
+        let current = replica_sets.ready.len() + replica_sets.starting.len();
+        for _ in current..desired {
             // One that failed before it was ready is given time, as a failed run is.
             let wait_ms = match release.unready_ends {
                 0 => 0,
                 ends => self.policy.retry.wait_ms(ends),
             };
             let held_until_us = (wait_ms > 0).then(|| time_us.saturating_add(wait_ms * 1000));
-            match self.make_run(release.replica(), tenant, release, held_until_us) {
+            match self.create_release_run(release.replica(), tenant, release, held_until_us) {
                 Ok((run, event)) => {
                     release.runs.insert(run);
                     events.push(event);
                 }
-                Err(why) => {
+                Err(reason) => {
                     // What was admitted once may be refused later: a cap was lowered, a budget is spent.
                     if release.phase == ReleasePhase::Starting {
-                        release.fail(why, time_us);
+                        release.fail(reason, time_us);
                         return None;
                     }
-                    release.failure = Some(why);
+                    release.failure = Some(reason);
                     break;
                 }
             }
         }
-        if there > wanted {
+        if current > desired {
             // Those that do not answer yet go first.
-            let coming = standing.coming.iter().rev().copied();
-            let spare: Vec<RunId> = coming
-                .chain(self.scale_down_order(&standing.ready))
-                .take(there - wanted)
+            let starting = replica_sets.starting.iter().rev().copied();
+            let surplus: Vec<RunId> = starting
+                .chain(self.scale_down_order(&replica_sets.ready))
+                .take(current - desired)
                 .collect();
-            self.stop_replicas(spare, events);
+            self.stop_replicas(surplus, events);
         }
-        if standing.ready.len() >= wanted {
-            self.stop_replicas(standing.leaving.iter().copied().collect(), events);
+        if replica_sets.ready.len() >= desired {
+            self.stop_replicas(replica_sets.draining.iter().copied().collect(), events);
         }
-        Some(standing)
+        Some(replica_sets)
     }
 
     /// Takes ended replicas out of a release, and counts those that never were ready.
-    fn forget_ended(&self, release: &mut Release) {
+    fn remove_ended_replicas(&self, release: &mut Release) {
         let ended: Vec<RunId> = release
             .runs
             .iter()
@@ -366,22 +370,22 @@ impl State {
             } else if run.cancelled.is_none() {
                 release.unready_ends += 1;
                 let last = run.last_attempt().and_then(|attempt| attempt.end.as_ref());
-                release.failure = last.map(MemberEnd::words);
+                release.failure = last.map(RankEnd::describe);
             }
         }
-        if release.runs.iter().any(|run| self.is_ready(*run)) {
+        if release.runs.iter().any(|run| self.is_replica_ready(*run)) {
             release.unready_ends = 0;
-            if release.phase.wants_replicas() {
+            if release.phase.needs_replicas() {
                 release.failure = None;
             }
         }
     }
 
-    fn standing(&self, release: &Release) -> Standing {
-        let mut standing = Standing {
+    fn replica_sets(&self, release: &Release) -> ReplicaSets {
+        let mut replica_sets = ReplicaSets {
             ready: BTreeSet::new(),
-            coming: BTreeSet::new(),
-            leaving: BTreeSet::new(),
+            starting: BTreeSet::new(),
+            draining: BTreeSet::new(),
         };
         for id in &release.runs {
             let Some(run) = self.runs.get(id) else {
@@ -389,32 +393,32 @@ impl State {
             };
             let attempt = run.last_attempt().filter(|_| run.phase == RunPhase::Active);
             let is_cancelled = run.cancelled.is_some();
-            let is_on_leaving_node = attempt.is_some_and(|attempt| {
+            let is_draining = attempt.is_some_and(|attempt| {
                 let mut members = attempt.members.iter();
-                members.any(|member| self.is_drained(member))
+                members.any(|member| self.is_on_draining_node(member))
             });
             if is_cancelled {
                 continue;
             }
-            let place = if is_on_leaving_node {
-                &mut standing.leaving
-            } else if self.is_ready(*id) {
-                &mut standing.ready
+            let set = if is_draining {
+                &mut replica_sets.draining
+            } else if self.is_replica_ready(*id) {
+                &mut replica_sets.ready
             } else {
-                &mut standing.coming
+                &mut replica_sets.starting
             };
-            place.insert(*id);
+            set.insert(*id);
         }
-        standing
+        replica_sets
     }
 
-    pub(super) fn is_drained(&self, member: &Member) -> bool {
+    pub(super) fn is_on_draining_node(&self, member: &Rank) -> bool {
         let node = self.nodes.get(&member.node);
         node.is_some_and(|node| matches!(node.condition, NodeCondition::Draining { .. }))
     }
 
     /// Whether a replica takes requests.
-    pub fn is_ready(&self, run: RunId) -> bool {
+    pub fn is_replica_ready(&self, run: RunId) -> bool {
         let attempt = self
             .runs
             .get(&run)
@@ -429,7 +433,7 @@ impl State {
         })
     }
 
-    fn make_run(
+    fn create_release_run(
         &mut self,
         spec: WorkloadSpec,
         tenant: &TenantName,
@@ -439,11 +443,11 @@ impl State {
         // Admitted anew: policies and budgets may have changed since it was asked for.
         let admitted = self
             .admit(tenant, None, spec)
-            .map_err(|refusal| refusal.message)?;
+            .map_err(|rejection| rejection.message)?;
         let run = self.new_run(Arc::new(admitted.spec), tenant, &release.by, None);
         if let Some(run) = self.runs.get_mut(&run) {
             run.held_until_us = held_until_us;
-            run.home = release.home(tenant);
+            run.home = release.requester_tenant(tenant);
         }
         self.queue(run);
         let event = Event::RunQueued {
@@ -467,29 +471,29 @@ impl State {
                 run.cancelled = Some(cancellation);
                 events.extend(self.stop_attempt(id, StopReason::Cancelled));
             } else if !run.is_ended() {
-                self.end_waiting(id, cancellation);
+                self.cancel_waiting(id, cancellation);
                 events.push(Event::RunEnded { run: id });
-                events.extend(self.after_end(id));
+                events.extend(self.on_run_ended(id));
             }
         }
     }
 }
 
 impl Release {
-    fn fail(&mut self, why: String, at_us: u64) {
-        self.failure = Some(why);
+    fn fail(&mut self, reason: String, at_us: u64) {
+        self.failure = Some(reason);
         self.canary_percent = 0;
         self.enter(ReleasePhase::Failed, at_us);
     }
 }
 
 /// A release has all requests from now on, and whatever had them before finishes what it has begun.
-fn take_over(deployment: &mut Deployment, version: u64, at_us: u64) {
+fn cut_over(deployment: &mut Deployment, version: u64, at_us: u64) {
     let before = deployment.production.replace(version);
     if let Some(before) = before.filter(|before| *before != version) {
         deployment.previous = Some(before);
         if let Some(release) = deployment.releases.get_mut(&before)
-            && !release.phase.is_over()
+            && !release.phase.is_ended()
         {
             release.enter(ReleasePhase::Retiring, at_us);
         }
@@ -502,7 +506,7 @@ fn take_over(deployment: &mut Deployment, version: u64, at_us: u64) {
 }
 
 /// What a run that tried a model has found; `None`: it has not ended.
-fn validated(run: &Run) -> Option<Result<(), String>> {
+fn validation_result(run: &Run) -> Option<Result<(), String>> {
     let RunPhase::Ended { outcome, .. } = &run.phase else {
         return None;
     };
@@ -511,9 +515,9 @@ fn validated(run: &Run) -> Option<Result<(), String>> {
         RunOutcome::Cancelled => Err(format!("its validation, {}, was cancelled", run.id)),
         RunOutcome::Failed => {
             let end = run.last_attempt().and_then(|attempt| attempt.end.as_ref());
-            let words = end.map(MemberEnd::words).unwrap_or_default();
+            let description = end.map(RankEnd::describe).unwrap_or_default();
             Err(format!(
-                "its validation, {}, {words}; see why with: platform logs {}",
+                "its validation, {}, {description}; see why with: platform logs {}",
                 run.id, run.id
             ))
         }

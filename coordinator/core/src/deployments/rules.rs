@@ -4,12 +4,14 @@
 //! agrees to it agrees to just that, and a replica that starts a month later starts with the same.
 
 use super::types::{
-    Approval, Consent, Deployment, FallenAccuracy, Release, ReleasePhase, ReleaseStep,
+    AccuracyDrop, Approval, ApprovalDecision, Deployment, Release, ReleasePhase, ReleaseStep,
 };
-use crate::state::{Event, Outcome, State};
+use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::releases::{self, AdmittedRelease, DeployRequest, Goal};
-use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{ModelName, Role, TenantName, UserName, may_be_one, names_tenant, tenant_of};
+use coordinator_admission::{Rejection, RejectionKind};
+use platform_spec::{
+    ModelName, Role, TenantName, UserName, has_tenant, may_be_same_actor, tenant_of,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,26 +32,26 @@ impl State {
         request: &DeployRequest,
         tenant: &TenantName,
         role: Role,
-    ) -> Result<AdmittedRelease, Refusal> {
+    ) -> Result<AdmittedRelease, Rejection> {
         let known = self.deployments.get(&request.model);
         if let Some(owner) = known
             .map(|known| &known.tenant)
             .filter(|owner| *owner != tenant)
         {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("{} is served by tenant {owner}", request.model),
             )
             .hint("register it under a name of your own"));
         }
         let release = known.and_then(|known| known.releases.get(&request.version));
-        if let Some(release) = release.filter(|release| !release.phase.is_over())
+        if let Some(release) = release.filter(|release| !release.phase.is_ended())
             && !is_promotion(release, request)
         {
-            return Err(already(request, release));
+            return Err(already_deployed(request, release));
         }
         let mut request = request.clone();
-        if let Some(staged) = release.filter(|release| !release.phase.is_over()) {
+        if let Some(staged) = release.filter(|release| !release.phase.is_ended()) {
             let before = &staged.spec.request;
             // Whoever agreed that it is staged untried did not agree to more.
             request.bypass_pipeline |= before.bypass_pipeline;
@@ -59,15 +61,15 @@ impl State {
                 request.reason = request.reason.or_else(|| before.reason.clone());
             }
         }
-        let asked = request.version;
+        let requested = request.version;
         let earlier = known
             .into_iter()
             .flat_map(|known| &known.releases)
-            .filter(|(version, _)| **version != asked)
+            .filter(|(version, _)| **version != requested)
             .filter_map(|(_, release)| release.spec.request.reason.as_deref());
-        let around = self.surroundings(tenant)?.asked_by(Some(role));
-        let mut admitted = releases::resolve(around, request, earlier)?;
-        if let Some(staged) = release.filter(|release| !release.phase.is_over()) {
+        let context = self.admission_context(tenant)?.with_role(Some(role));
+        let mut admitted = releases::resolve(context, request, earlier)?;
+        if let Some(staged) = release.filter(|release| !release.phase.is_ended()) {
             // What was tried is what comes into production, whatever the policy says by now.
             admitted.spec.image.clone_from(&staged.spec.image);
         }
@@ -90,7 +92,7 @@ impl State {
         user: &UserName,
         role: Role,
         actor: &str,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let admitted = self.admit_release(request, tenant, role)?;
         let time_us = self.time_us;
         let model = &request.model;
@@ -114,7 +116,7 @@ impl State {
         let staged = deployment
             .releases
             .get_mut(&request.version)
-            .filter(|release| !release.phase.is_over());
+            .filter(|release| !release.phase.is_ended());
         if let Some(release) = staged.filter(|_| !needs_approval) {
             // Tried already, and its replicas go on. In staging it may have had fewer than production wants.
             release.replicas = release.replicas.max(admitted.spec.replicas);
@@ -124,7 +126,7 @@ impl State {
             release.shadow_percent = 0;
             return Ok(changed);
         }
-        let left = deployment
+        let remaining_runs = deployment
             .releases
             .get(&request.version)
             .map(|release| release.runs.clone())
@@ -139,10 +141,10 @@ impl State {
             replicas: admitted.spec.replicas,
             least_replicas: admitted.spec.replicas,
             validation: None,
-            runs: left,
+            runs: remaining_runs,
             unready_ends: 0,
             by: user.clone(),
-            actor: names_tenant(actor).then(|| actor.to_owned()),
+            actor: has_tenant(actor).then(|| actor.to_owned()),
             steps: Vec::new(),
             approval,
             failure: None,
@@ -162,29 +164,29 @@ impl State {
         Ok(changed)
     }
 
-    pub(super) fn consent(
+    pub(super) fn decide_approval(
         &mut self,
         model: &ModelName,
         version: u64,
-        read: &str,
-        said: Consent,
+        reviewed_digest: &str,
+        decision: ApprovalDecision,
         token: &str,
         actor: &str,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let time_us = self.time_us;
-        let makers = self.token(token).ok().map(|token| self.makers_of(token));
+        let creators = self.token(token).ok().map(|token| self.creators_of(token));
         // A person who signs on may have changed tenant since they asked, and their name alone identifies them.
-        let has_account = self.account(&said.by).is_ok();
+        let has_account = self.account(&decision.by).is_ok();
         let release = self.release_mut(model, version)?;
-        let asker = release.asker();
+        let requester = release.requester();
         let name = format!("{model} v{version}");
         let Some(approval) = release
             .approval
             .as_mut()
             .filter(|_| release.phase == ReleasePhase::AwaitingApproval)
         else {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!(
                     "{name} awaits nobody's approval: it is {}",
                     release.phase.as_str()
@@ -192,9 +194,9 @@ impl State {
             )
             .hint("see what does with: platform approvals list"));
         };
-        if approval.digest != read {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+        if approval.digest != reviewed_digest {
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("{name} is not any more what was read: it was asked for anew"),
             )
             .hint(format!(
@@ -202,8 +204,8 @@ impl State {
             )));
         }
         if approval.expires_us <= time_us {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("nobody agreed to {name} in time"),
             )
             .hint(format!(
@@ -212,15 +214,18 @@ impl State {
             )));
         }
         // Whoever asked, by whatever token, and whoever holds one that they made.
-        let is_theirs =
-            makers.is_none_or(|makers| makers.iter().any(|maker| may_be_one(maker, &asker)));
-        let is_the_asker = if names_tenant(actor) && !has_account {
-            may_be_one(actor, &asker)
+        let token_from_requester = creators.is_none_or(|creators| {
+            creators
+                .iter()
+                .any(|creator| may_be_same_actor(creator, &requester))
+        });
+        let is_requester = if has_tenant(actor) && !has_account {
+            may_be_same_actor(actor, &requester)
         } else {
-            said.by == release.by
+            decision.by == release.by
         };
-        if is_the_asker || is_theirs {
-            return Err(Refusal::refused(format!(
+        if is_requester || token_from_requester {
+            return Err(Rejection::refused(format!(
                 "{} asked for {name}, and a second person has to agree",
                 release.by
             ))
@@ -228,16 +233,18 @@ impl State {
                 "a tenant-admin who neither asked for it nor was given this token by whoever did",
             ));
         }
-        let agrees = said.agrees;
-        let why = said.reason.clone();
-        let by = said.by.clone();
-        approval.consent = Some(said);
+        let agrees = decision.agrees;
+        let reason = decision.reason.clone();
+        let by = decision.by.clone();
+        approval.consent = Some(decision);
         if agrees {
             let first = first_phase(release);
             release.enter(first, time_us);
         } else {
-            let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-            release.failure = Some(format!("{by} did not agree{why}"));
+            let reason = reason
+                .map(|reason| format!(": {reason}"))
+                .unwrap_or_default();
+            release.failure = Some(format!("{by} did not agree{reason}"));
             release.enter(ReleasePhase::Failed, time_us);
         }
         Ok(vec![changed(model)])
@@ -249,27 +256,30 @@ impl State {
         version: u64,
         replicas: u32,
         reason: Option<&str>,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let policy = self.policy.serving.clone();
         releases::check_replicas(&policy, replicas)?;
         let release = self.release_mut(model, version)?;
-        if !release.phase.wants_replicas() {
+        if !release.phase.needs_replicas() {
             return Err(not_served(model, version, release.phase));
         }
         if replicas == 0 {
-            return Err(Refusal::invalid("0 replicas serve nothing")
+            return Err(Rejection::invalid("0 replicas serve nothing")
                 .allowed("1 or more")
                 .hint(format!(
                     "to stop serving it: platform deployments stop {model}"
                 )));
         }
         if replicas > policy.replicas.max(release.least_replicas) {
-            let excuse = format!("replicas={replicas} instead of {}", release.least_replicas);
-            releases::check_reason(reason, &[excuse], std::iter::empty())?;
+            let deviation = format!("replicas={replicas} instead of {}", release.least_replicas);
+            releases::check_reason(reason, &[deviation], std::iter::empty())?;
         }
-        let is_thin = replicas < 2 && release.goal == Goal::Production;
-        if is_thin && !release.spec.request.is_stateful && replicas < release.least_replicas {
-            return Err(Refusal::refused(format!(
+        let lacks_redundancy = replicas < 2 && release.goal == Goal::Production;
+        if lacks_redundancy
+            && !release.spec.request.is_stateful
+            && replicas < release.least_replicas
+        {
+            return Err(Rejection::refused(format!(
                 "{replicas} replica in production wants a second person's approval, and the model is not stateful"
             ))
             .allowed("2 or more")
@@ -283,17 +293,17 @@ impl State {
     }
 
     /// Has a staged release sent copies of what production is asked, whose answers nobody gets.
-    pub(super) fn shadow(&mut self, model: &ModelName, version: u64, percent: u32) -> Outcome {
+    pub(super) fn shadow(&mut self, model: &ModelName, version: u64, percent: u32) -> ApplyResult {
         if percent > 100 {
             return Err(
-                Refusal::invalid(format!("{percent} % is more than all requests"))
+                Rejection::invalid(format!("{percent} % is more than all requests"))
                     .allowed("0 to 100; 0 ends it"),
             );
         }
         let release = self.release_mut(model, version)?;
         if release.phase != ReleasePhase::Staged || release.goal != Goal::Staging {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!(
                     "{model} v{version} cannot see copies: it is {}",
                     release.phase.as_str()
@@ -308,37 +318,37 @@ impl State {
         Ok(vec![changed(model)])
     }
 
-    pub(super) fn note_drift(
+    pub(super) fn record_drift(
         &mut self,
         model: &ModelName,
         version: u64,
         columns: &BTreeSet<String>,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let release = self.release_mut(model, version)?;
         if release.drifted == *columns {
             return Ok(Vec::new());
         }
-        let has_begun = release.drifted.is_empty();
+        let is_new_drift = release.drifted.is_empty();
         release.drifted.clone_from(columns);
-        if let Some(cause) = release.drift_words().filter(|_| has_begun) {
+        if let Some(cause) = release.drift_alert().filter(|_| is_new_drift) {
             self.raise_alert(model, &cause);
             self.notify_of_drift(model, &cause);
         }
         Ok(vec![changed(model)])
     }
 
-    pub(super) fn note_accuracy(
+    pub(super) fn record_accuracy(
         &mut self,
         model: &ModelName,
         version: u64,
-        fallen: Option<FallenAccuracy>,
-    ) -> Outcome {
+        fallen: Option<AccuracyDrop>,
+    ) -> ApplyResult {
         let release = self.release_mut(model, version)?;
         if release.fallen.is_some() == fallen.is_some() {
             return Ok(Vec::new());
         }
         release.fallen = fallen;
-        if let Some(cause) = release.accuracy_words() {
+        if let Some(cause) = release.accuracy_alert() {
             self.raise_alert(model, &cause);
             self.notify_of_drift(model, &cause);
         }
@@ -346,27 +356,37 @@ impl State {
     }
 
     /// Gives a release as many replicas as its requests need, within what somebody asked for and the policy allows.
-    pub(super) fn autoscale(&mut self, model: &ModelName, version: u64, replicas: u32) -> Outcome {
-        let most = self.policy.serving.most_replicas;
+    pub(super) fn autoscale(
+        &mut self,
+        model: &ModelName,
+        version: u64,
+        replicas: u32,
+    ) -> ApplyResult {
+        let max = self.policy.serving.most_replicas;
         let release = self.release_mut(model, version)?;
-        if !release.phase.wants_replicas() {
+        if !release.phase.needs_replicas() {
             // It was stopped while this was on its way.
             return Ok(Vec::new());
         }
-        let least = if release.may_sleep() && replicas == 0 {
+        let min = if release.can_scale_to_zero() && replicas == 0 {
             0
         } else {
             release.least_replicas
         };
-        release.replicas = replicas.clamp(least, most.max(least));
+        release.replicas = replicas.clamp(min, max.max(min));
         Ok(vec![changed(model)])
     }
 
-    pub(super) fn pause(&mut self, model: &ModelName, version: u64, is_paused: bool) -> Outcome {
+    pub(super) fn pause(
+        &mut self,
+        model: &ModelName,
+        version: u64,
+        is_paused: bool,
+    ) -> ApplyResult {
         let release = self.release_mut(model, version)?;
-        if release.phase.is_over() || release.phase == ReleasePhase::Serving {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+        if release.phase.is_ended() || release.phase == ReleasePhase::Serving {
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!(
                     "{model} v{version} is on no way: it is {}",
                     release.phase.as_str()
@@ -378,11 +398,11 @@ impl State {
     }
 
     /// Gives up what is on trial; where nothing is, brings back what was in production before.
-    pub(super) fn roll_back(&mut self, model: &ModelName) -> Outcome {
+    pub(super) fn roll_back(&mut self, model: &ModelName) -> ApplyResult {
         let time_us = self.time_us;
         let deployment = self.deployment_mut(model)?;
         let mut releases = deployment.releases.values_mut();
-        if let Some(release) = releases.find(|release| release.is_on_trial()) {
+        if let Some(release) = releases.find(|release| release.is_rolling_out()) {
             release.failure = Some("rolled back on request".to_owned());
             release.enter(ReleasePhase::Failed, time_us);
             return Ok(vec![changed(model)]);
@@ -391,8 +411,8 @@ impl State {
             .previous
             .and_then(|version| deployment.releases.get_mut(&version));
         let Some(release) = previous else {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("{model} had no other version in production before"),
             )
             .hint(format!(
@@ -408,17 +428,17 @@ impl State {
         Ok(vec![changed(model)])
     }
 
-    pub(super) fn stop_serving(&mut self, model: &ModelName, version: Option<u64>) -> Outcome {
+    pub(super) fn stop_serving(&mut self, model: &ModelName, version: Option<u64>) -> ApplyResult {
         let time_us = self.time_us;
         if let Some(version) = version {
             let phase = self.release_mut(model, version)?.phase;
-            if phase.is_over() {
+            if phase.is_ended() {
                 return Err(not_served(model, version, phase));
             }
         }
         let deployment = self.deployment_mut(model)?;
         let stops = deployment.releases.iter_mut().filter(|(one, release)| {
-            version.is_none_or(|version| version == **one) && !release.phase.is_over()
+            version.is_none_or(|version| version == **one) && !release.phase.is_ended()
         });
         let mut stopped = BTreeSet::new();
         for (version, release) in stops {
@@ -426,8 +446,8 @@ impl State {
             stopped.insert(*version);
         }
         if stopped.is_empty() {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("no version of {model} is served"),
             ));
         }
@@ -438,7 +458,7 @@ impl State {
         Ok(vec![changed(model)])
     }
 
-    fn deployment_mut(&mut self, model: &ModelName) -> Result<&mut Deployment, Refusal> {
+    fn deployment_mut(&mut self, model: &ModelName) -> Result<&mut Deployment, Rejection> {
         self.deployments
             .get_mut(model)
             .ok_or_else(|| unknown_deployment(model.as_str()))
@@ -448,7 +468,7 @@ impl State {
         &mut self,
         model: &ModelName,
         version: u64,
-    ) -> Result<&mut Release, Refusal> {
+    ) -> Result<&mut Release, Rejection> {
         let deployment = self.deployment_mut(model)?;
         let known: Vec<String> = deployment
             .releases
@@ -456,8 +476,8 @@ impl State {
             .map(|one| format!("v{one}"))
             .collect();
         deployment.releases.get_mut(&version).ok_or_else(|| {
-            Refusal::new(
-                RefusalKind::NotFound,
+            Rejection::new(
+                RejectionKind::NotFound,
                 format!("{model} v{version} was never deployed"),
             )
             .allowed(known.join(", "))
@@ -470,19 +490,19 @@ impl State {
 
 impl Release {
     /// Who asked for it, as an actor.
-    pub fn asker(&self) -> String {
+    pub fn requester(&self) -> String {
         let by = || format!("user:{}", self.by);
         self.actor.clone().unwrap_or_else(by)
     }
 
     /// Whether it is on its way into production, with or without a part of the requests.
-    pub fn is_on_trial(&self) -> bool {
+    pub fn is_rolling_out(&self) -> bool {
         self.goal == Goal::Production
             && matches!(self.phase, ReleasePhase::Promoting | ReleasePhase::Starting)
     }
 
     /// The tenant of who asked for it, where that is not the one that serves it.
-    pub fn home(&self, served_by: &TenantName) -> Option<TenantName> {
+    pub fn requester_tenant(&self, served_by: &TenantName) -> Option<TenantName> {
         let home = self.actor.as_deref().and_then(tenant_of);
         home.filter(|home| home != served_by)
     }
@@ -499,17 +519,17 @@ impl Release {
 }
 
 /// The refusal of a deployment that is not there.
-pub fn unknown_deployment(model: &str) -> Refusal {
-    Refusal::new(
-        RefusalKind::NotFound,
+pub fn unknown_deployment(model: &str) -> Rejection {
+    Rejection::new(
+        RejectionKind::NotFound,
         format!("nothing of model {model:?} is deployed"),
     )
     .hint("see what is with: platform deployments list")
 }
 
-fn not_served(model: &ModelName, version: u64, phase: ReleasePhase) -> Refusal {
-    Refusal::new(
-        RefusalKind::Conflict,
+fn not_served(model: &ModelName, version: u64, phase: ReleasePhase) -> Rejection {
+    Rejection::new(
+        RejectionKind::Conflict,
         format!("{model} v{version} is not served: it is {}", phase.as_str()),
     )
     .hint(format!(
@@ -517,10 +537,10 @@ fn not_served(model: &ModelName, version: u64, phase: ReleasePhase) -> Refusal {
     ))
 }
 
-fn already(request: &DeployRequest, release: &Release) -> Refusal {
+fn already_deployed(request: &DeployRequest, release: &Release) -> Rejection {
     let (model, version) = (&request.model, request.version);
-    Refusal::new(
-        RefusalKind::Conflict,
+    Rejection::new(
+        RejectionKind::Conflict,
         format!("{model} v{version} is deployed already: it is {}", release.phase.as_str()),
     )
     .hint(format!(
@@ -531,12 +551,12 @@ fn already(request: &DeployRequest, release: &Release) -> Refusal {
 
 /// Whether it only asks for what is staged, as it is, to go on into production.
 fn is_promotion(release: &Release, request: &DeployRequest) -> bool {
-    let asked = &release.spec.request;
+    let requested = &release.spec.request;
     request.goal == Goal::Production
         && release.goal == Goal::Staging
         && release.phase != ReleasePhase::AwaitingApproval
         && !request.bypass_pipeline
-        && (request.overrides == asked.overrides || request.overrides == Default::default())
+        && (request.overrides == requested.overrides || request.overrides == Default::default())
 }
 
 fn first_phase(release: &Release) -> ReleasePhase {

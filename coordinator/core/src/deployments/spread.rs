@@ -5,7 +5,7 @@ use crate::placement::Placement;
 use crate::runs::Run;
 use crate::state::State;
 use coordinator_admission::NodeDescription;
-use platform_spec::{INTEGRITY_LEVEL, ModelName, RunId, ServingPart};
+use platform_spec::{INTEGRITY_LEVEL, ModelName, RunId, ServingRole};
 use std::collections::BTreeSet;
 
 impl State {
@@ -24,7 +24,10 @@ impl State {
             .filter(|placement| release.runs.contains(&placement.run))
             .filter_map(|placement| self.nodes.get(&placement.members.first()?.node))
             .map(|node| node.description.as_ref());
-        let live = release.runs.iter().filter_map(|id| self.lasting_node(*id));
+        let live = release
+            .runs
+            .iter()
+            .filter_map(|id| self.stable_replica_node(*id));
         live.chain(planned).collect()
     }
 
@@ -32,14 +35,14 @@ impl State {
         let serving = run.spec.serving?;
         let model = ModelName::new(run.spec.model.as_deref()?).ok()?;
         let release = self.deployments.get(&model)?.releases.get(&serving.version);
-        release.filter(|_| serving.part == ServingPart::Replica)
+        release.filter(|_| serving.part == ServingRole::Replica)
     }
 
     /// The node of a replica, unless the replica is stopping or the node is draining.
-    fn lasting_node(&self, id: RunId) -> Option<&NodeDescription> {
+    fn stable_replica_node(&self, id: RunId) -> Option<&NodeDescription> {
         let run = self.runs.get(&id)?;
-        let member = run.live_members().next()?;
-        let stays = run.stop_reason().is_none() && !self.is_drained(member);
+        let member = run.live_ranks().next()?;
+        let stays = run.stop_reason().is_none() && !self.is_on_draining_node(member);
         let node = self.nodes.get(&member.node).filter(|_| stays)?;
         Some(&node.description)
     }
@@ -49,19 +52,20 @@ impl State {
     pub(super) fn scale_down_order(&self, ready: &BTreeSet<RunId>) -> impl Iterator<Item = RunId> {
         // Earlier rules ignored the nodes, and their logs must replay to the same state.
         let node = |id| {
-            self.lasting_node(id)
+            self.stable_replica_node(id)
                 .filter(|_| self.rules >= INTEGRITY_LEVEL)
         };
-        let mut left: Vec<_> = ready.iter().map(|id| (*id, node(*id))).collect();
+        let mut remaining: Vec<_> = ready.iter().map(|id| (*id, node(*id))).collect();
         std::iter::from_fn(move || {
             let crowding = |node: &NodeDescription| {
-                let all = || left.iter().filter_map(|(_, other)| *other);
+                let all = || remaining.iter().filter_map(|(_, other)| *other);
                 let on_node = all().filter(|other| other.name == node.name);
                 let in_rack = all().filter(|other| other.rack.is_some() && other.rack == node.rack);
                 (on_node.count(), in_rack.count())
             };
-            let next = (0..left.len()).max_by_key(|at| (left[*at].1.map(crowding), *at))?;
-            Some(left.remove(next).0)
+            let next =
+                (0..remaining.len()).max_by_key(|at| (remaining[*at].1.map(crowding), *at))?;
+            Some(remaining.remove(next).0)
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Deployments: the versions of a registered model that are served, and how far each is on its way.
 
-use coordinator_admission::releases::{Goal, ReleaseSpec, needed_mib};
+use coordinator_admission::releases::{Goal, ReleaseSpec, replica_memory_mib};
 use platform_spec::{ModelName, RunId, TenantName, UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +67,7 @@ pub struct Release {
     pub drifted: BTreeSet<String>,
     /// Present while it answers labelled rows worse than expected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fallen: Option<FallenAccuracy>,
+    pub fallen: Option<AccuracyDrop>,
     /// Memory that one replica held while it was tried, MiB; 0: nobody could measure it. Absent: nobody has said yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured_mib: Option<u64>,
@@ -75,7 +75,7 @@ pub struct Release {
 
 /// A live accuracy that is below what is expected.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct FallenAccuracy {
+pub struct AccuracyDrop {
     /// Accuracy on the labelled rows, when the fall was found.
     pub live: f64,
     /// Accuracy that is expected.
@@ -123,7 +123,7 @@ impl ReleasePhase {
     }
 
     /// Whether replicas are to be there.
-    pub fn wants_replicas(self) -> bool {
+    pub fn needs_replicas(self) -> bool {
         matches!(
             self,
             Self::Starting | Self::Staged | Self::Promoting | Self::Serving
@@ -131,7 +131,7 @@ impl ReleasePhase {
     }
 
     /// Whether it goes nowhere any more.
-    pub fn is_over(self) -> bool {
+    pub fn is_ended(self) -> bool {
         matches!(self, Self::Retiring | Self::Retired | Self::Failed)
     }
 }
@@ -157,12 +157,12 @@ pub struct Approval {
     /// Until when it may be given.
     pub expires_us: u64,
     /// Who gave it, when, and what it was.
-    pub consent: Option<Consent>,
+    pub consent: Option<ApprovalDecision>,
 }
 
 /// What a second person said.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Consent {
+pub struct ApprovalDecision {
     /// Who.
     pub by: UserName,
     /// When.
@@ -187,27 +187,27 @@ impl Deployment {
 
     /// Part of the requests for `/NAME` that a version is given, in percent.
     pub fn weight_percent(&self, version: u64) -> u32 {
-        let on_trial = |release: &Release| match release.phase {
+        let canary_weight = |release: &Release| match release.phase {
             ReleasePhase::Promoting => release.canary_percent,
             _ => 0,
         };
         if self.production == Some(version) {
-            let canaries: u32 = self.releases.values().map(on_trial).sum();
+            let canaries: u32 = self.releases.values().map(canary_weight).sum();
             return 100_u32.saturating_sub(canaries);
         }
-        self.releases.get(&version).map_or(0, on_trial)
+        self.releases.get(&version).map_or(0, canary_weight)
     }
 }
 
 impl Release {
     /// The alert for its drift, if it has any.
-    pub fn drift_words(&self) -> Option<String> {
-        const MOST_NAMED: usize = 5;
+    pub fn drift_alert(&self) -> Option<String> {
+        const MAX_LISTED_COLUMNS: usize = 5;
         let request = &self.spec.request;
         let named: Vec<&str> = self
             .drifted
             .iter()
-            .take(MOST_NAMED)
+            .take(MAX_LISTED_COLUMNS)
             .map(String::as_str)
             .collect();
         let more = match self.drifted.len() - named.len() {
@@ -224,8 +224,8 @@ impl Release {
     }
 
     /// The alert for its live accuracy, if that has fallen.
-    pub fn accuracy_words(&self) -> Option<String> {
-        let (request, FallenAccuracy { live, expected }) = (&self.spec.request, self.fallen?);
+    pub fn accuracy_alert(&self) -> Option<String> {
+        let (request, AccuracyDrop { live, expected }) = (&self.spec.request, self.fallen?);
         Some(format!(
             "the live accuracy of {} v{} has fallen to {live:.3}; expected is {expected:.3}",
             request.model, request.version
@@ -236,10 +236,11 @@ impl Release {
     pub fn replica(&self) -> WorkloadSpec {
         let replica = self.spec.replica();
         let measured_mib = self.measured_mib.filter(|mib| *mib > 0);
-        let asked_mib = self.spec.request.overrides.memory_mib;
-        let needed_mib = measured_mib.map(|mib| needed_mib(&self.spec.request.framework, mib));
+        let requested_mib = self.spec.request.overrides.memory_mib;
+        let needed_mib =
+            measured_mib.map(|mib| replica_memory_mib(&self.spec.request.framework, mib));
         WorkloadSpec {
-            memory_mib: match (asked_mib, needed_mib) {
+            memory_mib: match (requested_mib, needed_mib) {
                 (None, Some(needed_mib)) => {
                     Some(replica.memory_mib.unwrap_or(u64::MAX).min(needed_mib))
                 }
@@ -250,7 +251,7 @@ impl Release {
     }
 
     /// Whether it may do without any replica while nobody asks.
-    pub fn may_sleep(&self) -> bool {
+    pub fn can_scale_to_zero(&self) -> bool {
         self.phase == ReleasePhase::Staged && self.goal == Goal::Staging
     }
 

@@ -16,8 +16,8 @@ impl State {
     /// Nodes take runs, whatever their condition is today; one that is lost is only there if it held a
     /// run that had not ended by `at_us`. One that takes containers alone by now may have held others. Cost
     /// tags are not asked for, and nothing is given to who had none: what is replayed was admitted.
-    pub fn frame(&self, at_us: u64) -> Self {
-        let held_something = |node: &Node| {
+    pub fn replay_baseline(&self, at_us: u64) -> Self {
+        let was_in_use = |node: &Node| {
             self.past_runs(at_us).any(|run| {
                 run.attempts
                     .iter()
@@ -26,7 +26,7 @@ impl State {
                     .any(|member| member.node == node.description.name)
             })
         };
-        let mut frame = Self {
+        let mut baseline = Self {
             index: self.index,
             time_us: at_us,
             rules: self.rules,
@@ -41,7 +41,7 @@ impl State {
             nodes: self
                 .nodes
                 .iter()
-                .filter(|(_, node)| node.condition != NodeCondition::Lost || held_something(node))
+                .filter(|(_, node)| node.condition != NodeCondition::Lost || was_in_use(node))
                 .map(|(name, node)| {
                     let mut description = node.description.clone();
                     if !description.runtimes.contains("process") {
@@ -53,8 +53,8 @@ impl State {
                 .collect(),
             ..Self::default()
         };
-        frame.reindex();
-        frame
+        baseline.reindex();
+        baseline
     }
 
     /// The runs that had not ended by `since_us`, first submitted first.

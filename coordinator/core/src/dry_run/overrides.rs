@@ -8,18 +8,18 @@ use std::sync::Arc;
 impl State {
     /// Replaces the predicted duration of a queued run.
     pub fn set_prediction(&mut self, id: RunId, duration_ms: u64) {
-        if self.derived.queues.place(id).is_some()
+        if self.derived.queues.position(id).is_some()
             && let Some(run) = self.runs.get_mut(&id)
         {
             self.derived.queues.remove(run);
             run.predicted_ms = Some(duration_ms);
-            self.file_anew(id);
+            self.update_queue_position(id);
         }
     }
 
     /// This state, had the waiting run `id` asked for `spec`, at its old place in the queue. The spec
     /// must be resolved ([`coordinator_admission::runs::resolve`]). A run that does not wait, or is held, is left as it is.
-    pub fn supposing(mut self, id: RunId, spec: WorkloadSpec) -> Self {
+    pub fn with_run_spec(mut self, id: RunId, spec: WorkloadSpec) -> Self {
         if self.runs.get(&id).is_some_and(|run| self.is_held(run)) {
             return self;
         }
@@ -28,7 +28,7 @@ impl State {
         {
             self.derived.queues.remove(run);
             run.spec = Arc::new(spec);
-            self.file_anew(id);
+            self.update_queue_position(id);
         }
         self
     }

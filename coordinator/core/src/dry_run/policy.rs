@@ -2,49 +2,49 @@
 
 use crate::audit;
 use crate::state::State;
-use coordinator_admission::{Refusal, Surroundings, releases, runs};
+use coordinator_admission::{AdmissionContext, Rejection, releases, runs};
 use platform_spec::{Policy, TenantName, UserName, WorkloadSpec};
 
 /// Somebody who would have been refused.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Rehearsed {
+pub struct DryRunRejection {
     /// `run-17`, or `churn/v3`.
-    pub what: String,
+    pub subject: String,
     /// Who submitted it.
     pub user: UserName,
     /// Who is charged.
     pub tenant: TenantName,
     /// What they would have read.
-    pub refusal: Refusal,
+    pub rejection: Rejection,
 }
 
 impl State {
     /// Judges again, newest first, the runs that were submitted since then, at most so many, and every release that
     /// is served. Answers how many were judged and who would have been refused. Roles are not judged: what a run
     /// keeps does not say the submitter's. What would be in a container, `check_container` judges first.
-    pub fn rehearse(
+    pub fn dry_run_policy(
         &self,
         policy: &Policy,
         since_us: u64,
-        most: usize,
-        check_container: impl Fn(&WorkloadSpec) -> Result<(), Refusal>,
-    ) -> (usize, Vec<Rehearsed>) {
-        let around = |tenant: &TenantName| {
-            let around = self.surroundings(tenant).ok()?;
-            Some(Surroundings { policy, ..around })
+        max_runs: usize,
+        check_container: impl Fn(&WorkloadSpec) -> Result<(), Rejection>,
+    ) -> (usize, Vec<DryRunRejection>) {
+        let context = |tenant: &TenantName| {
+            let context = self.admission_context(tenant).ok()?;
+            Some(AdmissionContext { policy, ..context })
         };
-        let mut refused = Vec::new();
-        let mut judged = 0;
-        let lately = self.runs.values().rev();
+        let mut rejected = Vec::new();
+        let mut evaluated = 0;
+        let recent = self.runs.values().rev();
         // What serves a model is judged with its release.
-        let lately = lately
+        let recent = recent
             .take_while(|run| run.submitted_us >= since_us)
             .filter(|run| run.spec.serving.is_none());
-        for run in lately.take(most) {
-            let Some(around) = around(&run.tenant) else {
+        for run in recent.take(max_runs) {
+            let Some(context) = context(&run.tenant) else {
                 continue;
             };
-            judged += 1;
+            evaluated += 1;
             let mut spec = (*run.spec).clone();
             let model = spec.model.as_deref().unwrap_or_default();
             // What the policy in force filled in, another one would have.
@@ -63,33 +63,33 @@ impl State {
             } else {
                 Ok(())
             };
-            if let Err(refusal) = checked.and_then(|()| runs::resolve(around, spec)) {
-                refused.push(Rehearsed {
-                    what: run.id.to_string(),
+            if let Err(rejection) = checked.and_then(|()| runs::resolve(context, spec)) {
+                rejected.push(DryRunRejection {
+                    subject: run.id.to_string(),
                     user: run.user.clone(),
                     tenant: run.tenant.clone(),
-                    refusal,
+                    rejection,
                 });
             }
         }
         for deployment in self.deployments.values() {
             let releases = deployment.releases.iter();
-            for (version, release) in releases.filter(|(_, release)| !release.phase.is_over()) {
-                let Some(around) = around(&deployment.tenant) else {
+            for (version, release) in releases.filter(|(_, release)| !release.phase.is_ended()) {
+                let Some(context) = context(&deployment.tenant) else {
                     continue;
                 };
-                judged += 1;
+                evaluated += 1;
                 let request = release.spec.request.clone();
-                if let Err(refusal) = releases::resolve(around, request, std::iter::empty()) {
-                    refused.push(Rehearsed {
-                        what: audit::release(&deployment.model, *version),
+                if let Err(rejection) = releases::resolve(context, request, std::iter::empty()) {
+                    rejected.push(DryRunRejection {
+                        subject: audit::release_subject(&deployment.model, *version),
                         user: release.by.clone(),
                         tenant: deployment.tenant.clone(),
-                        refusal,
+                        rejection,
                     });
                 }
             }
         }
-        (judged, refused)
+        (evaluated, rejected)
     }
 }

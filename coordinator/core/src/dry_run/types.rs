@@ -2,7 +2,9 @@
 //! for, when, and how long it held what it was given.
 
 use crate::runs::{Run, RunOutcome, RunPhase};
-use platform_spec::{ArrayId, LedgerRow, RunId, Spell, TenantName, UserName, WorkloadSpec};
+use platform_spec::{
+    AllocationPeriod, ArrayId, LedgerRow, RunId, TenantName, UserName, WorkloadSpec,
+};
 use std::collections::BTreeMap;
 
 /// A run of a period that is over, or goes on.
@@ -22,7 +24,7 @@ pub struct PastRun {
     /// The array that it is an element of.
     pub array: Option<ArrayId>,
     /// When it held devices, first to last.
-    pub spells: Vec<Spell>,
+    pub attempts: Vec<AllocationPeriod>,
     /// How and when it ended; absent: it has not.
     pub end: Option<(RunOutcome, u64)>,
     /// What of it was held and charged within the period.
@@ -54,13 +56,13 @@ impl PastRun {
     /// What a run of a state has been until now, of whose charge nothing is known:
     /// [`crate::state::State::past_run`] says that too.
     pub fn of(run: &Run) -> Self {
-        let spells = run.attempts.iter().map(|attempt| Spell {
+        let attempts = run.attempts.iter().map(|attempt| AllocationPeriod {
             placed_us: attempt.placed_us,
             ended_us: attempt.ended_us,
             preempted: attempt
                 .stopping
                 .as_ref()
-                .is_some_and(|reason| reason.claimant().is_some()),
+                .is_some_and(|reason| reason.preemptor().is_some()),
         });
         Self {
             id: run.id,
@@ -74,7 +76,7 @@ impl PastRun {
             user: run.user.clone(),
             submitted_us: run.submitted_us,
             array: run.element.as_ref().map(|element| element.array),
-            spells: spells.collect(),
+            attempts: attempts.collect(),
             end: match &run.phase {
                 RunPhase::Ended { outcome, at_us } => Some((outcome.clone(), *at_us)),
                 RunPhase::Held | RunPhase::Queued | RunPhase::Active => None,
@@ -88,11 +90,11 @@ impl PastRun {
     pub fn waited_us(&self, until_us: u64) -> u64 {
         let mut waited_us = 0_u64;
         let mut since_us = Some(self.submitted_us);
-        for spell in &self.spells {
+        for attempt in &self.attempts {
             if let Some(since_us) = since_us {
-                waited_us += spell.placed_us.min(until_us).saturating_sub(since_us);
+                waited_us += attempt.placed_us.min(until_us).saturating_sub(since_us);
             }
-            since_us = spell.ended_us.filter(|_| spell.preempted);
+            since_us = attempt.ended_us.filter(|_| attempt.preempted);
         }
         let ended_us = self
             .end
@@ -103,7 +105,10 @@ impl PastRun {
 
     /// How often it was stopped for another run.
     pub fn preemptions(&self) -> usize {
-        self.spells.iter().filter(|spell| spell.preempted).count()
+        self.attempts
+            .iter()
+            .filter(|attempt| attempt.preempted)
+            .count()
     }
 }
 
@@ -113,30 +118,30 @@ mod tests {
     use coordinator_fixtures::spec;
 
     #[test]
-    fn waiting_counts_until_the_first_devices_and_again_after_each_preemption() {
-        let spell = |placed_us, ended_us, preempted| Spell {
+    fn wait_time_counts_after_submission_and_preemption() {
+        let attempt = |placed_us, ended_us, preempted| AllocationPeriod {
             placed_us,
             ended_us,
             preempted,
         };
         let end = |at_us| Some((RunOutcome::Succeeded, at_us));
-        for (spells, end, waited_us) in [
+        for (attempts, end, waited_us) in [
             (vec![], None, 90),
             (vec![], end(30), 20),
-            (vec![spell(15, None, false)], None, 5),
-            (vec![spell(15, Some(20), true)], None, 85),
+            (vec![attempt(15, None, false)], None, 5),
+            (vec![attempt(15, Some(20), true)], None, 85),
             (
-                vec![spell(15, Some(20), true), spell(50, Some(60), false)],
+                vec![attempt(15, Some(20), true), attempt(50, Some(60), false)],
                 end(60),
                 35,
             ),
             // A failure's own waiting is not the scheduler's.
             (
-                vec![spell(15, Some(20), false), spell(50, Some(60), false)],
+                vec![attempt(15, Some(20), false), attempt(50, Some(60), false)],
                 end(60),
                 5,
             ),
-            (vec![spell(200, None, false)], None, 90),
+            (vec![attempt(200, None, false)], None, 90),
         ] {
             let run = PastRun {
                 id: RunId(1),
@@ -145,11 +150,11 @@ mod tests {
                 user: UserName::new("ana").expect("a good name"),
                 submitted_us: 10,
                 array: None,
-                spells,
+                attempts,
                 end,
                 charge: Charge::default(),
             };
-            assert_eq!(run.waited_us(100), waited_us, "{:?}", run.spells);
+            assert_eq!(run.waited_us(100), waited_us, "{:?}", run.attempts);
         }
     }
 }

@@ -4,9 +4,9 @@
 //! Replicated, for it cannot be derived from what is live: a tenant that has just given everything back
 //! would otherwise have no past after a snapshot. A tenant without an entry held nothing.
 
-use super::types::{Recent, RecentUse};
+use super::types::{RecentUse, RecentUseByPool};
 use crate::state::State;
-use coordinator_admission::quotas::tenant_and_above;
+use coordinator_admission::quotas::tenant_and_ancestors;
 use platform_spec::{PoolName, TenantName};
 
 /// How far the sum of those below may pass the one above by rounding, in thousandths of devices: each
@@ -22,9 +22,12 @@ impl State {
     }
 
     fn recent_use(&self, tenant: &TenantName, pool: &PoolName) -> RecentUse {
-        let before = self.recent.get(pool).and_then(|known| known.get(tenant));
+        let before = self
+            .recent
+            .get(pool)
+            .and_then(|by_tenant| by_tenant.get(tenant));
         match before {
-            None => RecentUse::nothing(self.time_us),
+            None => RecentUse::zero(self.time_us),
             Some(before) => before.at(
                 self.time_us,
                 self.used_milli(tenant, pool),
@@ -39,104 +42,108 @@ impl State {
 
     /// Brings what a tenant and those above it held of late up to now: what they hold is about to
     /// change.
-    pub(crate) fn settle_recent(&mut self, tenant: &TenantName, pool: &PoolName) {
+    pub(crate) fn update_recent_use(&mut self, tenant: &TenantName, pool: &PoolName) {
         if self.policy.fair_share_half_life_ms == 0 {
             return;
         }
-        let settled: Vec<(TenantName, RecentUse)> = tenant_and_above(&self.tenants, tenant)
-            .map(|above| (above.name.clone(), self.recent_use(&above.name, pool)))
+        let updated: Vec<(TenantName, RecentUse)> = tenant_and_ancestors(&self.tenants, tenant)
+            .map(|ancestor| (ancestor.name.clone(), self.recent_use(&ancestor.name, pool)))
             .collect();
         match self.recent.get_mut(pool) {
-            Some(known) => known.extend(settled),
+            Some(by_tenant) => by_tenant.extend(updated),
             None => drop(
                 self.recent
-                    .insert(pool.clone(), settled.into_iter().collect()),
+                    .insert(pool.clone(), updated.into_iter().collect()),
             ),
         }
     }
 
     /// Brings everything up to now before it decays at another pace: the past is not rewritten. What
     /// does not count any more is forgotten, and what begins to count begins with nothing.
-    pub(crate) fn pace_recent(&mut self, half_life_ms: u64) {
+    pub(crate) fn change_half_life(&mut self, half_life_ms: u64) {
         match (self.policy.fair_share_half_life_ms, half_life_ms) {
             (before, after) if before == after => {}
             (_, 0) => self.recent.clear(),
             (0, _) => {
                 for (tenant, pools) in &self.derived.used_milli {
                     for pool in pools.keys() {
-                        let known = self.recent.entry(pool.clone()).or_default();
-                        known.insert(tenant.clone(), RecentUse::nothing(self.time_us));
+                        let by_tenant = self.recent.entry(pool.clone()).or_default();
+                        by_tenant.insert(tenant.clone(), RecentUse::zero(self.time_us));
                     }
                 }
             }
-            _ => self.settle_all_recent(),
+            _ => self.update_all_recent_use(),
         }
     }
 
-    fn settle_all_recent(&mut self) {
-        let mut settled = Recent::new();
-        for (pool, known) in &self.recent {
-            let now = known
+    fn update_all_recent_use(&mut self) {
+        let mut updated = RecentUseByPool::new();
+        for (pool, by_tenant) in &self.recent {
+            let now = by_tenant
                 .keys()
                 .map(|tenant| (tenant.clone(), self.recent_use(tenant, pool)))
                 .collect();
-            settled.insert(pool.clone(), now);
+            updated.insert(pool.clone(), now);
         }
-        self.recent = settled;
+        self.recent = updated;
     }
 
     /// What a tenant held of late leaves those above it, and counts for `under` and those above that.
     /// Asked for before the tenant moves.
-    pub(crate) fn move_recent(&mut self, tenant: &TenantName, under: Option<&TenantName>) {
-        self.settle_all_recent();
+    pub(crate) fn reparent_recent_use(
+        &mut self,
+        tenant: &TenantName,
+        new_parent: Option<&TenantName>,
+    ) {
+        self.update_all_recent_use();
         let names = |from: &TenantName| -> Vec<TenantName> {
-            tenant_and_above(&self.tenants, from)
-                .map(|above| above.name.clone())
+            tenant_and_ancestors(&self.tenants, from)
+                .map(|ancestor| ancestor.name.clone())
                 .collect()
         };
-        let leaves: Vec<TenantName> = names(tenant).into_iter().skip(1).collect();
-        let joins = under.map(names).unwrap_or_default();
+        let old_ancestors: Vec<TenantName> = names(tenant).into_iter().skip(1).collect();
+        let new_ancestors = new_parent.map(names).unwrap_or_default();
         let time_us = self.time_us;
-        for known in self.recent.values_mut() {
-            let Some(moved) = known.get(tenant).copied() else {
+        for by_tenant in self.recent.values_mut() {
+            let Some(moved) = by_tenant.get(tenant).copied() else {
                 continue;
             };
-            for name in &leaves {
-                if let Some(above) = known.get_mut(name) {
-                    *above = above.without(moved);
+            for name in &old_ancestors {
+                if let Some(ancestor) = by_tenant.get_mut(name) {
+                    *ancestor = ancestor.minus(moved);
                 }
             }
-            for name in &joins {
-                let above = known.entry(name.clone());
-                let above = above.or_insert_with(|| RecentUse::nothing(time_us));
-                *above = above.with(moved);
+            for name in &new_ancestors {
+                let ancestor = by_tenant.entry(name.clone());
+                let ancestor = ancestor.or_insert_with(|| RecentUse::zero(time_us));
+                *ancestor = ancestor.plus(moved);
             }
         }
     }
 
     /// What was held of late is known of tenants that there are, until now, and of each above at least
     /// what those right below it held together.
-    pub(crate) fn recent_adds_up(&self) -> Vec<String> {
-        let mut seen = Vec::new();
-        for (pool, known) in &self.recent {
-            for (name, recent) in known {
+    pub(crate) fn check_recent_use_invariants(&self) -> Vec<String> {
+        let mut violations = Vec::new();
+        for (pool, by_tenant) in &self.recent {
+            for (name, recent) in by_tenant {
                 let below: u64 = self
                     .tenants
-                    .below(Some(name))
+                    .children(Some(name))
                     .map(|below| self.recent_milli(&below.name, pool))
                     .sum();
                 let own = self.recent_milli(name, pool);
-                if below > own.saturating_add(known.len() as u64 * ROUNDING_MILLI)
+                if below > own.saturating_add(by_tenant.len() as u64 * ROUNDING_MILLI)
                     || recent.at_us() > self.time_us
                     || !self.tenants.contains_key(name)
                 {
-                    seen.push(format!(
+                    violations.push(format!(
                         "{name} in {pool}: {own} held of late at {}, {below} below it",
                         recent.at_us()
                     ));
                 }
             }
         }
-        seen
+        violations
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// Binary places of a mean below one thousandth of a device: a million small changes round away less
 /// than a thousandth of it.
-const FINE_BITS: u32 = 32;
+const FRACTION_BITS: u32 = 32;
 /// Binary places of a factor of decay.
 const FACTOR_BITS: u32 = 63;
 /// Binary places that an exponent is taken to: a microsecond of a half-life of a month is 2^-41.
@@ -22,25 +22,25 @@ const ROOTS: [u64; EXPONENT_BITS as usize] = roots();
 const fn roots() -> [u64; EXPONENT_BITS as usize] {
     let mut roots = [0; EXPONENT_BITS as usize];
     let mut root: u128 = 1 << (FACTOR_BITS - 1);
-    let mut place = 0;
-    while place < roots.len() {
+    let mut bit = 0;
+    while bit < roots.len() {
         root = (root << FACTOR_BITS).isqrt();
-        roots[place] = root as u64;
-        place += 1;
+        roots[bit] = root as u64;
+        bit += 1;
     }
     roots
 }
 
 /// `2^-(elapsed / half_life)` in [`FACTOR_BITS`] binary places.
-fn factor(elapsed_us: u64, half_life_us: u64) -> u64 {
+fn decay_factor(elapsed_us: u64, half_life_us: u64) -> u64 {
     let exponent = (u128::from(elapsed_us) << EXPONENT_BITS) / u128::from(half_life_us);
     let halvings = exponent >> EXPONENT_BITS;
     if halvings >= u128::from(FACTOR_BITS) {
         return 0;
     }
     let mut factor: u128 = 1 << FACTOR_BITS;
-    for (place, root) in (0_u32..).zip(ROOTS) {
-        if exponent >> (EXPONENT_BITS - 1 - place) & 1 == 1 {
+    for (bit, root) in (0_u32..).zip(ROOTS) {
+        if exponent >> (EXPONENT_BITS - 1 - bit) & 1 == 1 {
             factor = (factor * u128::from(root)) >> FACTOR_BITS;
         }
     }
@@ -50,14 +50,14 @@ fn factor(elapsed_us: u64, half_life_us: u64) -> u64 {
 /// The mean as it was when what is held last changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecentUse {
-    /// In thousandths of devices, with [`FINE_BITS`] binary places.
+    /// In thousandths of devices, with [`FRACTION_BITS`] binary places.
     fine: u64,
     at_us: u64,
 }
 
 impl RecentUse {
     /// Nothing held until now.
-    pub fn nothing(now_us: u64) -> Self {
+    pub fn zero(now_us: u64) -> Self {
         Self {
             fine: 0,
             at_us: now_us,
@@ -69,15 +69,15 @@ impl RecentUse {
     pub fn at(self, now_us: u64, held_milli: u64, half_life_us: u64) -> Self {
         let now_us = now_us.max(self.at_us);
         if half_life_us == 0 {
-            return Self::nothing(now_us);
+            return Self::zero(now_us);
         }
         if now_us == self.at_us {
             return self;
         }
-        let held = held_milli.min(u64::MAX >> FINE_BITS) << FINE_BITS;
-        let factor = factor(now_us.saturating_sub(self.at_us), half_life_us);
-        let scaled = |apart: u64| {
-            u64::try_from((u128::from(apart) * u128::from(factor)) >> FACTOR_BITS)
+        let held = held_milli.min(u64::MAX >> FRACTION_BITS) << FRACTION_BITS;
+        let factor = decay_factor(now_us.saturating_sub(self.at_us), half_life_us);
+        let scaled = |difference: u64| {
+            u64::try_from((u128::from(difference) * u128::from(factor)) >> FACTOR_BITS)
                 .unwrap_or(u64::MAX)
         };
         Self {
@@ -98,11 +98,11 @@ impl RecentUse {
 
     /// Thousandths of devices.
     pub fn milli(self) -> u64 {
-        self.fine >> FINE_BITS
+        self.fine >> FRACTION_BITS
     }
 
     /// With what another held besides; both brought up to the same moment.
-    pub fn with(self, other: Self) -> Self {
+    pub fn plus(self, other: Self) -> Self {
         Self {
             fine: self.fine.saturating_add(other.fine),
             ..self
@@ -110,7 +110,7 @@ impl RecentUse {
     }
 
     /// Without what another held; both brought up to the same moment.
-    pub fn without(self, other: Self) -> Self {
+    pub fn minus(self, other: Self) -> Self {
         Self {
             fine: self.fine.saturating_sub(other.fine),
             ..self
@@ -119,7 +119,7 @@ impl RecentUse {
 }
 
 /// What tenants, with all below them, held of late, by pool.
-pub(crate) type Recent = BTreeMap<PoolName, BTreeMap<TenantName, RecentUse>>;
+pub(crate) type RecentUseByPool = BTreeMap<PoolName, BTreeMap<TenantName, RecentUse>>;
 
 #[cfg(test)]
 mod tests {
@@ -129,7 +129,7 @@ mod tests {
     const DAY_US: u64 = 24 * HOUR_US;
 
     #[test]
-    fn half_of_it_is_gone_after_a_half_life_and_comes_back_as_it_went() {
+    fn average_decays_and_grows_by_half_life() {
         let start = RecentUse::default();
         let full = start.at(100 * DAY_US, 8_000, DAY_US);
         assert_eq!(full.milli(), 8_000, "what was held for ever");
@@ -147,33 +147,33 @@ mod tests {
     }
 
     #[test]
-    fn it_is_the_same_however_often_it_is_brought_up_to_date() {
+    fn average_is_independent_of_update_frequency() {
         for half_life_us in [HOUR_US, DAY_US, 30 * DAY_US] {
-            let whole = RecentUse::default().at(DAY_US, 64_000, half_life_us);
-            let mut parts = RecentUse::default();
-            let mut moments: Vec<u64> = (1..20_000).map(|number| number * 777).collect();
-            moments.push(DAY_US);
-            for moment in moments {
-                parts = parts.at(moment, 64_000, half_life_us);
+            let single_step = RecentUse::default().at(DAY_US, 64_000, half_life_us);
+            let mut many_steps = RecentUse::default();
+            let mut times: Vec<u64> = (1..20_000).map(|number| number * 777).collect();
+            times.push(DAY_US);
+            for time_us in times {
+                many_steps = many_steps.at(time_us, 64_000, half_life_us);
             }
             assert!(
-                parts.milli().abs_diff(whole.milli()) <= 1,
-                "{parts:?} {whole:?}"
+                many_steps.milli().abs_diff(single_step.milli()) <= 1,
+                "{many_steps:?} {single_step:?}"
             );
         }
     }
 
     #[test]
-    fn it_agrees_with_the_formula() {
+    fn decay_factor_matches_floating_point() {
         for elapsed_us in [1, 999, HOUR_US, DAY_US / 3, DAY_US, 5 * DAY_US + 7] {
             let expected = (-(elapsed_us as f64) / DAY_US as f64).exp2();
-            let found = factor(elapsed_us, DAY_US) as f64 / (1_u64 << FACTOR_BITS) as f64;
+            let found = decay_factor(elapsed_us, DAY_US) as f64 / (1_u64 << FACTOR_BITS) as f64;
             assert!((expected - found).abs() < 1e-12, "{elapsed_us}: {found}");
         }
     }
 
     #[test]
-    fn absurd_amounts_and_times_stay_in_bounds() {
+    fn extreme_inputs_do_not_overflow() {
         for (now_us, held, half_life_us) in [
             (u64::MAX, u64::MAX, 1),
             (u64::MAX, u64::MAX, u64::MAX),

@@ -1,7 +1,7 @@
 //! Faults, and devices that are withdrawn.
 
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{DeviceId, Fault, HEALTH_LEVEL, NodeName};
 use serde::{Deserialize, Serialize};
 
@@ -14,13 +14,13 @@ pub struct NoteFaults {
     pub faults: Vec<Fault>,
 }
 
-impl Applied for NoteFaults {
+impl CommandHandler for NoteFaults {
     fn feature_level(&self) -> u32 {
         HEALTH_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.note_faults(&self.node, &self.faults)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.record_faults(&self.node, &self.faults)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -43,12 +43,12 @@ pub struct Quarantine {
     pub reason: String,
 }
 
-impl Applied for Quarantine {
+impl CommandHandler for Quarantine {
     fn feature_level(&self) -> u32 {
         HEALTH_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.quarantine(&self.node, &self.device, &self.reason)
     }
 
@@ -70,12 +70,12 @@ pub struct ReleaseDevice {
     pub device: DeviceId,
 }
 
-impl Applied for ReleaseDevice {
+impl CommandHandler for ReleaseDevice {
     fn feature_level(&self) -> u32 {
         HEALTH_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.release_device(&self.node, &self.device)
     }
 

@@ -1,45 +1,45 @@
 //! Faults of nodes and devices: what an agent tells of, what the policy does about it, and an operator's word.
 
-use super::types::{KnownFault, MOST_FAULTS, known_after};
+use super::types::{KnownFault, MAX_FAULTS, merge_faults};
 use crate::nodes::{NodeCondition, unknown_node};
 use crate::runs::StopReason;
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{DeviceId, Fault, FaultResponse, NodeName, RunId};
 use std::collections::BTreeSet;
 
 /// What an operator's own quarantine is called among the faults.
-pub const BY_OPERATOR: &str = "operator";
+pub const OPERATOR_FAULT: &str = "operator";
 /// Of a fault's name and words together.
-const LONGEST_FAULT: usize = 1000;
+const MAX_FAULT_BYTES: usize = 1000;
 
 impl State {
     /// What would be known of a node's faults after its agent told of these; `None`: nothing that is not known.
-    pub fn faults_after(&self, node: &NodeName, seen: &[Fault]) -> Option<Vec<KnownFault>> {
+    pub fn updated_faults(&self, node: &NodeName, reported: &[Fault]) -> Option<Vec<KnownFault>> {
         let node = self.nodes.get(node)?;
         let boot_id = &node.description.boot_id;
-        let after = known_after(&node.faults, seen, &self.policy.health, boot_id);
+        let after = merge_faults(&node.faults, reported, &self.policy.health, boot_id);
         (after != node.faults).then_some(after)
     }
 
-    pub(super) fn note_faults(&mut self, name: &NodeName, seen: &[Fault]) -> Outcome {
-        let longest = seen
+    pub(super) fn record_faults(&mut self, name: &NodeName, reported: &[Fault]) -> ApplyResult {
+        let longest = reported
             .iter()
             .map(|fault| fault.name.len() + fault.words.len())
             .max()
             .unwrap_or(0);
-        if seen.len() > MOST_FAULTS || longest > LONGEST_FAULT {
-            return Err(Refusal::invalid(format!(
+        if reported.len() > MAX_FAULTS || longest > MAX_FAULT_BYTES {
+            return Err(Rejection::invalid(format!(
                 "node {name} tells of {} faults, the longest in {longest} bytes",
-                seen.len()
+                reported.len()
             ))
-            .allowed(format!("up to {MOST_FAULTS} of {LONGEST_FAULT} bytes")));
+            .allowed(format!("up to {MAX_FAULTS} of {MAX_FAULT_BYTES} bytes")));
         }
         if !self.nodes.contains_key(name) {
             return Err(unknown_node(name.as_str(), self.nodes.keys()));
         }
-        Ok(match self.faults_after(name, seen) {
-            Some(after) => self.take_faults(name, after),
+        Ok(match self.updated_faults(name, reported) {
+            Some(after) => self.set_faults(name, after),
             None => Vec::new(),
         })
     }
@@ -50,13 +50,13 @@ impl State {
         name: &NodeName,
         device: &DeviceId,
         reason: &str,
-    ) -> Outcome {
-        let mut faults = self.faults_with(name, device)?;
-        faults.retain(|known| known.fault.name != BY_OPERATOR || !known.is_of(device));
+    ) -> ApplyResult {
+        let mut faults = self.node_faults_for_device(name, device)?;
+        faults.retain(|known| known.fault.name != OPERATOR_FAULT || !known.affects(device));
         faults.push(KnownFault {
             fault: Fault {
                 device: Some(device.clone()),
-                name: BY_OPERATOR.to_owned(),
+                name: OPERATOR_FAULT.to_owned(),
                 words: reason.to_owned(),
                 since_us: self.time_us,
                 needs_reset: false,
@@ -65,25 +65,25 @@ impl State {
             boot_id: None,
             is_released: false,
         });
-        Ok(self.take_faults(name, faults))
+        Ok(self.set_faults(name, faults))
     }
 
     /// Gives a device to runs again, whatever kept it from them until now.
-    pub(super) fn release_device(&mut self, name: &NodeName, device: &DeviceId) -> Outcome {
-        let mut faults = self.faults_with(name, device)?;
-        let withholds = |known: &KnownFault| known.is_of(device) && known.withholds();
-        if !faults.iter().any(withholds) {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+    pub(super) fn release_device(&mut self, name: &NodeName, device: &DeviceId) -> ApplyResult {
+        let mut faults = self.node_faults_for_device(name, device)?;
+        let is_blocking = |known: &KnownFault| known.affects(device) && known.blocks_placement();
+        if !faults.iter().any(is_blocking) {
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("device {device} of node {name} is not withheld from runs"),
             )
             .hint(format!("see its devices with: platform nodes show {name}")));
         }
-        faults.retain(|known| !(known.is_of(device) && known.fault.name == BY_OPERATOR));
-        for known in faults.iter_mut().filter(|known| withholds(known)) {
+        faults.retain(|known| !(known.affects(device) && known.fault.name == OPERATOR_FAULT));
+        for known in faults.iter_mut().filter(|known| is_blocking(known)) {
             known.is_released = true;
         }
-        Ok(self.take_faults(name, faults))
+        Ok(self.set_faults(name, faults))
     }
 
     /// The faults of a node that has this device, or had it.
@@ -91,21 +91,21 @@ impl State {
     /// # Errors
     ///
     /// There is no such node or device.
-    pub fn faults_with(
+    pub fn node_faults_for_device(
         &self,
         name: &NodeName,
         device: &DeviceId,
-    ) -> Result<Vec<KnownFault>, Refusal> {
+    ) -> Result<Vec<KnownFault>, Rejection> {
         let Some(node) = self.nodes.get(name) else {
             return Err(unknown_node(name.as_str(), self.nodes.keys()));
         };
         let devices = &node.description.devices;
         let is_known = devices.iter().any(|known| known.id == *device)
-            || node.faults.iter().any(|known| known.is_of(device));
+            || node.faults.iter().any(|known| known.affects(device));
         if !is_known {
             let known: Vec<&str> = devices.iter().map(|device| &*device.id.0).collect();
-            return Err(Refusal::new(
-                RefusalKind::NotFound,
+            return Err(Rejection::new(
+                RejectionKind::NotFound,
                 format!("node {name} has no device {device}"),
             )
             .allowed(if known.is_empty() {
@@ -118,19 +118,19 @@ impl State {
     }
 
     /// Makes these the faults of a node, with all that follows of those that are new.
-    fn take_faults(&mut self, name: &NodeName, faults: Vec<KnownFault>) -> Vec<Event> {
+    fn set_faults(&mut self, name: &NodeName, faults: Vec<KnownFault>) -> Vec<Event> {
         let Some(node) = self.nodes.get_mut(name) else {
             return Vec::new();
         };
         let was_ready = node.is_ready();
         let before = std::mem::replace(&mut node.faults, faults);
-        node.withhold();
-        let news: Vec<&KnownFault> = node
+        node.update_blocked_devices();
+        let new_faults: Vec<&KnownFault> = node
             .faults
             .iter()
             .filter(|known| !known.is_released && !before.contains(known))
             .collect();
-        let cordons = news
+        let cordons = new_faults
             .iter()
             .find(|known| known.response == FaultResponse::Cordon);
         if let Some(known) = cordons
@@ -141,29 +141,29 @@ impl State {
             };
         }
         // A fault that only has a new time or response was reported before.
-        let unreported: Vec<String> = news
+        let unreported: Vec<String> = new_faults
             .iter()
             .filter(|new| {
                 !before
                     .iter()
-                    .any(|old| !old.is_released && old.is_about(&new.fault))
+                    .any(|old| !old.is_released && old.is_same_fault(&new.fault))
             })
-            .map(|known| known.in_words())
+            .map(|known| known.describe())
             .collect();
         let mut stopped: Vec<(RunId, String)> = Vec::new();
-        for known in news {
+        for known in new_faults {
             if known.response != FaultResponse::Quarantine {
                 continue;
             }
             let devices = node.description.devices.iter().zip(&node.devices);
             let holders: BTreeSet<RunId> = devices
-                .filter(|(device, _)| known.is_of(&device.id))
+                .filter(|(device, _)| known.affects(&device.id))
                 .flat_map(|(_, grants)| grants.holders.keys().map(|key| key.run))
                 .collect();
-            stopped.extend(holders.into_iter().map(|run| (run, known.in_words())));
+            stopped.extend(holders.into_iter().map(|run| (run, known.describe())));
         }
         let is_ready_again = node.is_ready() && !was_ready;
-        self.note_node(name);
+        self.reindex_node(name);
         if !unreported.is_empty() {
             self.notify_of_node(name, "has a fault", &unreported.join("\n"));
         }
@@ -172,7 +172,7 @@ impl State {
             events.extend(self.stop_attempt(run, StopReason::Quarantined { why }));
         }
         if is_ready_again {
-            events.extend(self.welcome_back(name));
+            events.extend(self.restart_runs_awaiting(name));
         }
         events
     }

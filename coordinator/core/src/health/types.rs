@@ -24,7 +24,7 @@ pub struct KnownFault {
 
 impl KnownFault {
     /// Whether nothing new may be placed on what it is about.
-    pub fn withholds(&self) -> bool {
+    pub fn blocks_placement(&self) -> bool {
         !self.is_released
             && matches!(
                 self.response,
@@ -33,24 +33,24 @@ impl KnownFault {
     }
 
     /// Whether it is a fault of this device.
-    pub fn is_of(&self, device: &DeviceId) -> bool {
+    pub fn affects(&self, device: &DeviceId) -> bool {
         self.fault.device.as_ref() == Some(device)
     }
 
     /// With the device that it is about.
-    pub fn in_words(&self) -> String {
+    pub fn describe(&self) -> String {
         match &self.fault.device {
             Some(device) => format!("{device}: {}", self.fault.words),
             None => self.fault.words.clone(),
         }
     }
 
-    pub(crate) fn is_about(&self, fault: &Fault) -> bool {
+    pub(crate) fn is_same_fault(&self, fault: &Fault) -> bool {
         self.fault.name == fault.name && self.fault.device == fault.device
     }
 
     /// Whether it stays though the agent tells of it no more.
-    fn outlasts(&self, boot_id: &str) -> bool {
+    fn is_sticky(&self, boot_id: &str) -> bool {
         self.response == FaultResponse::Quarantine
             && !self.is_released
             && self.boot_id.as_deref().is_none_or(|seen| seen == boot_id)
@@ -58,21 +58,21 @@ impl KnownFault {
 }
 
 /// Faults that one node may have: some for each of its devices.
-pub const MOST_FAULTS: usize = 1024;
+pub const MAX_FAULTS: usize = 1024;
 
 /// What is known of a node once its agent has said what it sees now, in this boot. Changes nothing where the agent
 /// says the same again in other words.
-pub fn known_after(
+pub fn merge_faults(
     known: &[KnownFault],
     seen: &[Fault],
     policy: &HealthPolicy,
     boot_id: &str,
 ) -> Vec<KnownFault> {
-    let seen_now = seen.iter().filter_map(|fault| {
-        let before = known.iter().find(|known| known.is_about(fault));
-        let stands = before.filter(|before| {
+    let current = seen.iter().filter_map(|fault| {
+        let before = known.iter().find(|known| known.is_same_fault(fault));
+        let retained = before.filter(|before| {
             (before.is_released && before.fault.since_us == fault.since_us)
-                || before.outlasts(boot_id)
+                || before.is_sticky(boot_id)
         });
         // A device that broke again is not to be taken for broken anew once it has been released.
         let newest = |before: &KnownFault| {
@@ -82,7 +82,7 @@ pub fn known_after(
             }
             known
         };
-        if let Some(before) = stands {
+        if let Some(before) = retained {
             return Some(newest(before));
         }
         let response = policy.response(fault);
@@ -99,18 +99,18 @@ pub fn known_after(
         };
         (response != FaultResponse::Ignore).then(|| same.map_or_else(fresh, newest))
     });
-    let is_seen = |known: &KnownFault| seen.iter().any(|fault| known.is_about(fault));
-    let lasting = known
+    let is_seen = |known: &KnownFault| seen.iter().any(|fault| known.is_same_fault(fault));
+    let sticky = known
         .iter()
-        .filter(|known| !is_seen(known) && known.outlasts(boot_id))
-        .take(MOST_FAULTS.saturating_sub(seen.len()))
+        .filter(|known| !is_seen(known) && known.is_sticky(boot_id))
+        .take(MAX_FAULTS.saturating_sub(seen.len()))
         .cloned();
-    let mut after: Vec<KnownFault> = seen_now.chain(lasting).collect();
+    let mut after: Vec<KnownFault> = current.chain(sticky).collect();
     after.sort_by(|one, other| {
         let key = |known: &KnownFault| (known.fault.device.clone(), known.fault.name.clone());
         key(one).cmp(&key(other))
     });
-    after.dedup_by(|one, other| one.is_about(&other.fault));
+    after.dedup_by(|one, other| one.is_same_fault(&other.fault));
     after
 }
 
@@ -131,12 +131,12 @@ mod tests {
         }
     }
 
-    fn after(known: &[KnownFault], seen: &[Fault], boot_id: &str) -> Vec<KnownFault> {
-        known_after(known, seen, &HealthPolicy::default(), boot_id)
+    fn merge(known: &[KnownFault], seen: &[Fault], boot_id: &str) -> Vec<KnownFault> {
+        merge_faults(known, seen, &HealthPolicy::default(), boot_id)
     }
 
     #[test]
-    fn a_fault_is_answered_by_its_own_line_then_the_longest_prefix_then_by_being_shown() {
+    fn response_prefers_exact_rule_then_longest_prefix_then_notify() {
         use platform_spec::FaultResponse::{Avoid, Cordon, Ignore, Notify, Quarantine};
         let mut policy = HealthPolicy::default();
         policy.responses.insert("xid-14*".to_owned(), Avoid);
@@ -159,76 +159,76 @@ mod tests {
         assert_eq!(policy.response(&broken("xid-143")), Notify);
         policy.responses.insert("xid-*".to_owned(), Cordon);
         assert_eq!(policy.response(&broken("xid-158")), Cordon);
-        let of_node = Fault {
+        let node_fault = Fault {
             device: None,
             ..fault("xid-79", 1)
         };
-        assert_eq!(policy.response(&of_node), Cordon);
+        assert_eq!(policy.response(&node_fault), Cordon);
     }
 
     #[test]
-    fn a_quarantine_outlasts_its_fault_until_the_node_restarts_and_what_is_avoided_does_not() {
-        let known = after(&[], &[fault("xid-79", 5), fault("off-platform", 5)], BOOT);
+    fn only_quarantine_persists_until_reboot() {
+        let known = merge(&[], &[fault("xid-79", 5), fault("off-platform", 5)], BOOT);
         assert_eq!(known.len(), 2);
-        assert!(known.iter().all(KnownFault::withholds));
-        let later = after(&known, &[], BOOT);
+        assert!(known.iter().all(KnownFault::blocks_placement));
+        let later = merge(&known, &[], BOOT);
         assert_eq!(later.len(), 1, "{later:?}");
         assert_eq!(later[0].fault.name, "xid-79");
-        assert_eq!(after(&later, &[], "boot-2"), []);
+        assert_eq!(merge(&later, &[], "boot-2"), []);
         // A restart that mends nothing.
-        let again = after(&later, &[fault("xid-79", 9)], "boot-2");
-        assert!(again[0].withholds());
-        assert_eq!(after(&again, &[], "boot-2"), again);
+        let again = merge(&later, &[fault("xid-79", 9)], "boot-2");
+        assert!(again[0].blocks_placement());
+        assert_eq!(merge(&again, &[], "boot-2"), again);
     }
 
     #[test]
-    fn a_device_that_was_brought_back_stays_until_the_fault_comes_again() {
-        let mut known = after(&[], &[fault("xid-79", 5)], BOOT);
+    fn released_device_stays_in_service_until_fault_recurs() {
+        let mut known = merge(&[], &[fault("xid-79", 5)], BOOT);
         known[0].is_released = true;
-        assert!(!known[0].withholds());
-        assert_eq!(after(&known, &[fault("xid-79", 5)], BOOT), known);
-        let again = after(&known, &[fault("xid-79", 6)], BOOT);
-        assert!(again[0].withholds());
-        assert_eq!(after(&known, &[], BOOT), []);
+        assert!(!known[0].blocks_placement());
+        assert_eq!(merge(&known, &[fault("xid-79", 5)], BOOT), known);
+        let again = merge(&known, &[fault("xid-79", 6)], BOOT);
+        assert!(again[0].blocks_placement());
+        assert_eq!(merge(&known, &[], BOOT), []);
     }
 
     #[test]
-    fn a_device_that_broke_twice_is_released_once() {
+    fn one_release_clears_repeated_fault() {
         let broken = |since_us| Fault {
             needs_reset: true,
             ..fault("xid-79", since_us)
         };
-        let known = after(&[], &[broken(5)], BOOT);
-        let mut known = after(&known, &[broken(9)], BOOT);
+        let known = merge(&[], &[broken(5)], BOOT);
+        let mut known = merge(&known, &[broken(9)], BOOT);
         known[0].is_released = true;
-        assert_eq!(after(&known, &[broken(9)], BOOT), known);
-        assert!(after(&known, &[broken(12)], BOOT)[0].withholds());
+        assert_eq!(merge(&known, &[broken(9)], BOOT), known);
+        assert!(merge(&known, &[broken(12)], BOOT)[0].blocks_placement());
     }
 
     #[test]
-    fn an_agent_that_invents_devices_fills_no_more_than_one_list() {
+    fn fault_list_is_bounded_across_reports() {
         let mut known = Vec::new();
         for round in 0..3 {
-            let seen = (0..MOST_FAULTS).map(|number| Fault {
+            let seen = (0..MAX_FAULTS).map(|number| Fault {
                 device: Some(DeviceId(format!("GPU-{round}-{number}").into())),
                 ..fault("xid-79", 1)
             });
-            known = after(&known, &seen.collect::<Vec<_>>(), BOOT);
-            assert_eq!(known.len(), MOST_FAULTS);
+            known = merge(&known, &seen.collect::<Vec<_>>(), BOOT);
+            assert_eq!(known.len(), MAX_FAULTS);
         }
     }
 
     #[test]
-    fn the_same_fault_in_other_words_is_no_news_and_another_policy_is() {
-        let known = after(&[], &[fault("disk-full", 5)], BOOT);
+    fn merge_ignores_reworded_fault_but_applies_policy_change() {
+        let known = merge(&[], &[fault("disk-full", 5)], BOOT);
         let reworded = Fault {
             words: "97 % are used".to_owned(),
             ..fault("disk-full", 5)
         };
-        assert_eq!(after(&known, std::slice::from_ref(&reworded), BOOT), known);
+        assert_eq!(merge(&known, std::slice::from_ref(&reworded), BOOT), known);
         let mut policy = HealthPolicy::default();
-        let line = ("disk-full".to_owned(), FaultResponse::Ignore);
-        policy.responses.extend([line]);
-        assert_eq!(known_after(&known, &[reworded], &policy, BOOT), []);
+        let rule = ("disk-full".to_owned(), FaultResponse::Ignore);
+        policy.responses.extend([rule]);
+        assert_eq!(merge_faults(&known, &[reworded], &policy, BOOT), []);
     }
 }

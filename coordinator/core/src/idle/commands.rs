@@ -1,7 +1,7 @@
 //! Commands that report idle and stalled runs, or justify idle GPUs.
 
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{CHECKPOINTS_LEVEL, RunId};
 use serde::{Deserialize, Serialize};
 
@@ -12,9 +12,9 @@ pub struct NoteUse {
     pub uses: Vec<DeviceUse>,
 }
 
-impl Applied for NoteUse {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        Ok(state.note_uses(&self.uses))
+impl CommandHandler for NoteUse {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        Ok(state.record_device_uses(&self.uses))
     }
 
     fn subject(&self, events: &[Event]) -> String {
@@ -46,13 +46,13 @@ pub struct NoteStall {
     pub quiet_us: Option<u64>,
 }
 
-impl Applied for NoteStall {
+impl CommandHandler for NoteStall {
     fn feature_level(&self) -> u32 {
         CHECKPOINTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        Ok(state.note_stall(self.run, self.attempt, self.quiet_us))
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        Ok(state.record_stall(self.run, self.attempt, self.quiet_us))
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -77,8 +77,8 @@ pub struct Justify {
     pub for_ms: Option<u64>,
 }
 
-impl Applied for Justify {
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+impl CommandHandler for Justify {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         state.justify(self.run, actor, &self.reason, self.for_ms)
     }
 
@@ -101,12 +101,12 @@ pub struct DeviceUse {
     /// Its attempt; ignored when another came between.
     pub attempt: u32,
     /// That all its devices idle; absent: they are used, or it is not known.
-    pub idle: Option<IdleStretch>,
+    pub idle: Option<IdleInterval>,
 }
 
 /// A stretch without a gap in which every reading said idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdleStretch {
+pub struct IdleInterval {
     /// From the first of them.
     pub since_us: u64,
     /// To the last.

@@ -6,88 +6,89 @@
 //! no run anything.
 
 use super::commands::DeviceUse;
-use crate::budgets::money_text;
+use crate::budgets::format_money;
 use crate::costs::last_attempt_cost_micro;
 use crate::runs::{Cancellation, Run, RunPhase, StopReason, unknown_run};
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{
-    CHECKPOINTS_LEVEL, IdlePolicy, IdleStep, Idleness, Justification, RunId, idle_duration,
+    CHECKPOINTS_LEVEL, IdleAction, IdlePolicy, Idleness, Justification, RunId, idle_duration,
     utc_text,
 };
 
 /// Who ends a run whose devices idled for too long.
-const BY_POLICY: &str = "the policy of idle devices";
-const LONGEST_REASON: usize = 500;
+const IDLE_POLICY_ACTOR: &str = "the policy of idle devices";
+const MAX_REASON_BYTES: usize = 500;
 /// 30 days: beyond that an idle device is somebody's own.
-const LONGEST_IDLE_MS: u64 = 30 * 24 * 3_600 * 1000;
+const MAX_IDLE_MS: u64 = 30 * 24 * 3_600 * 1000;
 /// A shorter wait would be over before three readings have been taken.
-const SHORTEST_IDLE_MS: u64 = 1000;
+const MIN_IDLE_MS: u64 = 1000;
 
 impl State {
-    pub(super) fn note_uses(&mut self, uses: &[DeviceUse]) -> Vec<Event> {
-        uses.iter().flat_map(|seen| self.note_use(seen)).collect()
+    pub(super) fn record_device_uses(&mut self, uses: &[DeviceUse]) -> Vec<Event> {
+        uses.iter()
+            .flat_map(|observed| self.record_device_use(observed))
+            .collect()
     }
 
-    fn note_use(&mut self, seen: &DeviceUse) -> Vec<Event> {
+    fn record_device_use(&mut self, observed: &DeviceUse) -> Vec<Event> {
         let (time_us, policy) = (self.time_us, self.policy.idle.clone());
         let keeps_history = self.rules >= CHECKPOINTS_LEVEL;
-        let Some(run) = self.runs.get_mut(&seen.run) else {
+        let Some(run) = self.runs.get_mut(&observed.run) else {
             return Vec::new();
         };
         let justification = run.justification.as_deref();
         let Some(attempt) = run
             .attempts
             .last_mut()
-            .filter(|attempt| attempt.number == seen.attempt)
-            .filter(|attempt| !attempt.is_over() && attempt.stopping.is_none())
+            .filter(|attempt| attempt.number == observed.attempt)
+            .filter(|attempt| !attempt.is_ended() && attempt.stopping.is_none())
         else {
             return Vec::new();
         };
-        let Some(stretch) = seen.idle.filter(|_| policy.warn_after_ms.is_some()) else {
+        let Some(interval) = observed.idle.filter(|_| policy.warn_after_ms.is_some()) else {
             if keeps_history {
                 attempt.record_idle_period(time_us);
             }
             return match attempt.idle.take() {
-                Some(_) => vec![Event::IdlenessChanged { run: seen.run }],
+                Some(_) => vec![Event::IdlenessChanged { run: observed.run }],
                 None => Vec::new(),
             };
         };
         // Nothing idles before it has started, or in a time that has not come.
-        let credible = stretch.since_us <= stretch.until_us
-            && stretch.until_us <= time_us
+        let is_plausible = interval.since_us <= interval.until_us
+            && interval.until_us <= time_us
             && attempt
                 .started_us
-                .is_some_and(|started_us| started_us <= stretch.since_us);
-        if !credible {
+                .is_some_and(|started_us| started_us <= interval.since_us);
+        if !is_plausible {
             return Vec::new();
         }
         let known = attempt
             .idle
-            .filter(|known| known.since_us == stretch.since_us);
+            .filter(|known| known.since_us == interval.since_us);
         if keeps_history && known.is_none() {
-            attempt.record_idle_period(stretch.since_us);
+            attempt.record_idle_period(interval.since_us);
         }
         let mut idle = Idleness {
-            since_us: stretch.since_us,
-            seen_until_us: stretch
+            since_us: interval.since_us,
+            seen_until_us: interval
                 .until_us
                 .max(known.map_or(0, |known| known.seen_until_us)),
             warned_us: known.and_then(|known| known.warned_us),
         };
-        match policy.step(&idle, justification) {
-            Some(IdleStep::Warn) => idle.warned_us = Some(time_us),
-            Some(IdleStep::Stop) => {
+        match policy.due_action(&idle, justification) {
+            Some(IdleAction::Warn) => idle.warned_us = Some(time_us),
+            Some(IdleAction::Stop) => {
                 attempt.idle = Some(idle);
-                return self.stop_idle(seen.run, &idle);
+                return self.stop_idle(observed.run, &idle);
             }
             None => {}
         }
-        let told_more =
-            known.is_none() || known.and_then(|known| known.warned_us) != idle.warned_us;
+        let changed = known.is_none() || known.and_then(|known| known.warned_us) != idle.warned_us;
         attempt.idle = Some(idle);
-        match told_more {
-            true => vec![Event::IdlenessChanged { run: seen.run }],
+        match changed {
+            true => vec![Event::IdlenessChanged { run: observed.run }],
             false => Vec::new(),
         }
     }
@@ -100,11 +101,11 @@ impl State {
         };
         let cost_micro = last_attempt_cost_micro(run, idle.since_us, idle.seen_until_us);
         run.cancelled = Some(Cancellation {
-            by: BY_POLICY.to_owned(),
+            by: IDLE_POLICY_ACTOR.to_owned(),
             reason: Some(format!(
                 "its devices idled for {}, which cost {}",
                 idle_duration(idle.seen_until_us.saturating_sub(idle.since_us)),
-                money_text(cost_micro, &currency)
+                format_money(cost_micro, &currency)
             )),
         });
         self.stop_attempt(id, StopReason::Idle)
@@ -147,7 +148,7 @@ impl State {
             "the GPUs of {} have idled since {}, which has cost {} until now",
             run.id,
             utc_text(idle.since_us),
-            money_text(self.idle_cost_micro(run, warned_us), &self.policy.currency)
+            format_money(self.idle_cost_micro(run, warned_us), &self.policy.currency)
         );
         // Without what a justification adds: that is said where it is asked for.
         if let Some(at_us) = self.policy.idle.stop_at_us(idle, None) {
@@ -166,32 +167,32 @@ impl State {
         id: RunId,
         reason: &str,
         for_ms: Option<u64>,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<u64, Rejection> {
         let run = self.runs.get(&id).ok_or_else(|| unknown_run(id))?;
         if run.is_ended() {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("{id} has ended already"),
             ));
         }
         if reason.trim().is_empty()
-            || reason.len() > LONGEST_REASON
+            || reason.len() > MAX_REASON_BYTES
             || reason.chars().any(char::is_control)
         {
-            return Err(Refusal::invalid(
+            return Err(Rejection::invalid(
                 "the reason is empty, too long or holds control characters",
             )
-            .allowed(format!("1 to {LONGEST_REASON} bytes of text"))
+            .allowed(format!("1 to {MAX_REASON_BYTES} bytes of text"))
             .hint("say what the GPUs are held for: --reason TEXT"));
         }
-        let longest_ms = self.policy.idle.longest_justification_ms;
-        let for_ms = for_ms.unwrap_or(longest_ms);
-        if for_ms == 0 || for_ms > longest_ms {
-            let allowed = match longest_ms {
+        let max_ms = self.policy.idle.longest_justification_ms;
+        let for_ms = for_ms.unwrap_or(max_ms);
+        if for_ms == 0 || for_ms > max_ms {
+            let allowed = match max_ms {
                 0 => "none: the policy takes no justification".to_owned(),
-                _ => format!("up to {}", idle_duration(longest_ms.saturating_mul(1000))),
+                _ => format!("up to {}", idle_duration(max_ms.saturating_mul(1000))),
             };
-            return Err(Refusal::refused(format!(
+            return Err(Rejection::refused(format!(
                 "a justification for {} is not within the policy",
                 idle_duration(for_ms.saturating_mul(1000))
             ))
@@ -207,7 +208,7 @@ impl State {
         by: &str,
         reason: &str,
         for_ms: Option<u64>,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let for_ms = self.check_justification(id, reason, for_ms)?;
         let time_us = self.time_us;
         if let Some(run) = self.runs.get_mut(&id) {
@@ -223,14 +224,14 @@ impl State {
 }
 
 /// Refuses waits that are out of range, or a stop that would come before its warning.
-pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Refusal> {
-    let in_range = |ms: u64| (SHORTEST_IDLE_MS..=LONGEST_IDLE_MS).contains(&ms);
+pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Rejection> {
+    let in_range = |ms: u64| (MIN_IDLE_MS..=MAX_IDLE_MS).contains(&ms);
     for (what, wait_ms) in [
         ("warning", idle.warn_after_ms),
         ("stop", idle.stop_after_ms),
     ] {
         if let Some(ms) = wait_ms.filter(|ms| !in_range(*ms)) {
-            return Err(Refusal::invalid(format!(
+            return Err(Rejection::invalid(format!(
                 "a wait of {} before the {what} of idle devices is out of range",
                 idle_duration(ms.saturating_mul(1000))
             ))
@@ -240,7 +241,7 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Refusal> {
     if let Some(stop_ms) = idle.stop_after_ms
         && idle.warn_after_ms.is_none_or(|warn_ms| warn_ms >= stop_ms)
     {
-        return Err(Refusal::invalid(format!(
+        return Err(Rejection::invalid(format!(
             "a stop after {} of idle devices does not come after its warning",
             idle_duration(stop_ms.saturating_mul(1000))
         ))
@@ -248,14 +249,14 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Refusal> {
         .hint("turn the stop off with: --idle-stop-after off"));
     }
     if !(1..=50).contains(&idle.below_percent) {
-        return Err(Refusal::invalid(format!(
+        return Err(Rejection::invalid(format!(
             "devices that are idle below {} % of use are out of range",
             idle.below_percent
         ))
         .allowed("1 to 50"));
     }
-    if idle.longest_justification_ms > LONGEST_IDLE_MS {
-        return Err(Refusal::invalid(format!(
+    if idle.longest_justification_ms > MAX_IDLE_MS {
+        return Err(Rejection::invalid(format!(
             "a justification for {} is out of range",
             idle_duration(idle.longest_justification_ms.saturating_mul(1000))
         ))

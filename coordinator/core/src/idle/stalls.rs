@@ -8,7 +8,7 @@ use platform_spec::{RunId, utc_text};
 const MAX_STALLS: usize = 3;
 
 impl State {
-    pub(super) fn note_stall(
+    pub(super) fn record_stall(
         &mut self,
         id: RunId,
         number: u32,

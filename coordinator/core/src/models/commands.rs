@@ -1,7 +1,7 @@
 //! The command that allocates a version number.
 
-use crate::audit::{Record, release};
-use crate::state::{Applied, Event, Outcome, State};
+use crate::audit::{Record, release_subject};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{ModelName, RESULTS_LEVEL, TenantName};
 use serde::{Deserialize, Serialize};
 
@@ -18,20 +18,22 @@ pub struct NumberModel {
     pub last_known: u64,
 }
 
-impl Applied for NumberModel {
+impl CommandHandler for NumberModel {
     fn feature_level(&self) -> u32 {
         RESULTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.number_model(&self.model, &self.tenant, self.last_known)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.allocate_model_version(&self.model, &self.tenant, self.last_known)
     }
 
     fn subject(&self, events: &[Event]) -> String {
         events
             .iter()
             .find_map(|event| match event {
-                Event::ModelNumbered { version, .. } => Some(release(&self.model, *version)),
+                Event::ModelNumbered { version, .. } => {
+                    Some(release_subject(&self.model, *version))
+                }
                 _ => None,
             })
             .unwrap_or_default()

@@ -4,24 +4,24 @@
 //! common one each have their own, and one may be lost. No number may then mean two models, for what is deployed is known
 //! by it.
 
-use super::types::NumberedModel;
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::Refusal;
+use super::types::ModelVersionCounter;
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::Rejection;
 use platform_spec::{ModelName, TenantName};
 
 impl State {
     /// Gives the next number, above all that the database knows.
-    pub(super) fn number_model(
+    pub(super) fn allocate_model_version(
         &mut self,
         name: &ModelName,
         tenant: &TenantName,
         last_known: u64,
-    ) -> Outcome {
-        let numbered = self.models.get(name);
-        if let Some(owner) = numbered.map(|model| &model.tenant)
+    ) -> ApplyResult {
+        let counter = self.models.get(name);
+        if let Some(owner) = counter.map(|model| &model.tenant)
             && owner != tenant
         {
-            return Err(Refusal::refused(format!(
+            return Err(Rejection::refused(format!(
                 "model {name} belongs to tenant {owner}, and only its members add versions"
             ))
             .hint(format!(
@@ -30,14 +30,14 @@ impl State {
         }
         let deployed = self.deployments.get(name);
         let deployed = deployed.and_then(|deployment| deployment.releases.keys().next_back());
-        let last = [numbered.map(|model| model.last_version), deployed.copied()];
+        let last = [counter.map(|model| model.last_version), deployed.copied()];
         let last = last.into_iter().flatten().fold(last_known, u64::max);
         let version = last.saturating_add(1);
-        let numbered = NumberedModel {
+        let counter = ModelVersionCounter {
             tenant: tenant.clone(),
             last_version: version,
         };
-        self.models.insert(name.clone(), numbered);
+        self.models.insert(name.clone(), counter);
         Ok(vec![Event::ModelNumbered {
             model: name.clone(),
             version,

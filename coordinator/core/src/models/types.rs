@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// A model whose versions were numbered here.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct NumberedModel {
+pub(crate) struct ModelVersionCounter {
     pub(super) tenant: TenantName,
     pub(super) last_version: u64,
 }

@@ -6,8 +6,8 @@
 //! node any more: the first agent may still run that until its lease ends.
 
 use super::types::{AgentIdentity, BoundAgent};
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::NodeName;
 
 impl State {
@@ -15,9 +15,9 @@ impl State {
     ///
     /// # Errors
     ///
-    /// The name is another agent's. [`RefusalKind::Refused`]: until an operator says otherwise. [`RefusalKind::Conflict`]:
+    /// The name is another agent's. [`RejectionKind::Refused`]: until an operator says otherwise. [`RejectionKind::Conflict`]:
     /// until nothing is granted to the node any more.
-    pub fn check_agent(&self, name: &NodeName, agent: &AgentIdentity) -> Result<bool, Refusal> {
+    pub fn check_agent(&self, name: &NodeName, agent: &AgentIdentity) -> Result<bool, Rejection> {
         let Some(bound) = self.agents.get(name) else {
             return Ok(true);
         };
@@ -26,7 +26,7 @@ impl State {
             return Ok(bound.is_replaced || !is_known);
         }
         if !bound.is_replaced {
-            return Err(Refusal::refused(format!(
+            return Err(Rejection::refused(format!(
                 "the name {name} belongs to another agent, which joined with it first"
             ))
             .hint(format!(
@@ -36,8 +36,8 @@ impl State {
         }
         let node = self.nodes.get(name);
         if node.is_some_and(|node| !node.members.is_empty()) {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("the agent that was {name} before may still have runs"),
             )
             .hint(format!(
@@ -48,7 +48,7 @@ impl State {
         Ok(true)
     }
 
-    pub(super) fn bind_agent(&mut self, name: &NodeName, agent: &AgentIdentity) -> Outcome {
+    pub(super) fn bind_agent(&mut self, name: &NodeName, agent: &AgentIdentity) -> ApplyResult {
         if !self.check_agent(name, agent)? {
             return Ok(Vec::new());
         }

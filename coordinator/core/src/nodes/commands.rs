@@ -2,10 +2,10 @@
 
 use super::types::AgentIdentity;
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::NodeDescription;
 use platform_spec::{
-    AGENT_KEYS_LEVEL, Epoch, GANG_NETWORKS_LEVEL, LOCALITY_LEVEL, NodeName, TRUE_END_LEVEL,
+    ACTUAL_END_TIME_LEVEL, AGENT_KEYS_LEVEL, Epoch, GANG_NETWORKS_LEVEL, LOCALITY_LEVEL, NodeName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -19,12 +19,12 @@ pub struct BindAgent {
     pub agent: AgentIdentity,
 }
 
-impl Applied for BindAgent {
+impl CommandHandler for BindAgent {
     fn feature_level(&self) -> u32 {
         AGENT_KEYS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.bind_agent(&self.node, &self.agent)
     }
 
@@ -44,13 +44,13 @@ pub struct PassEpoch {
     pub epoch: Epoch,
 }
 
-impl Applied for PassEpoch {
+impl CommandHandler for PassEpoch {
     fn feature_level(&self) -> u32 {
         AGENT_KEYS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.pass_epoch(self.epoch)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.advance_epoch(self.epoch)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -65,7 +65,7 @@ pub struct RegisterNode {
     pub description: Box<NodeDescription>,
 }
 
-impl Applied for RegisterNode {
+impl CommandHandler for RegisterNode {
     fn feature_level(&self) -> u32 {
         match (self.description.address, self.description.gang_address) {
             (Some(_), _) => LOCALITY_LEVEL,
@@ -74,7 +74,7 @@ impl Applied for RegisterNode {
         }
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.register_node(&self.description)
     }
 
@@ -101,17 +101,17 @@ pub struct LoseNode {
     pub silent_since_us: Option<u64>,
 }
 
-impl Applied for LoseNode {
+impl CommandHandler for LoseNode {
     fn feature_level(&self) -> u32 {
         if self.silent_since_us.is_some() {
-            TRUE_END_LEVEL
+            ACTUAL_END_TIME_LEVEL
         } else {
             1
         }
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.lose_node(&self.node, self.silent_since_us)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.mark_node_lost(&self.node, self.silent_since_us)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -131,17 +131,17 @@ pub struct GiveUp {
     pub silent_since_us: Option<u64>,
 }
 
-impl Applied for GiveUp {
+impl CommandHandler for GiveUp {
     fn feature_level(&self) -> u32 {
         if self.silent_since_us.is_some() {
-            TRUE_END_LEVEL
+            ACTUAL_END_TIME_LEVEL
         } else {
             1
         }
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.give_up(&self.node, &self.reason, self.silent_since_us)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.give_up_node(&self.node, &self.reason, self.silent_since_us)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -162,8 +162,8 @@ pub struct Cordon {
     pub reason: String,
 }
 
-impl Applied for Cordon {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for Cordon {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.cordon(&self.node, &self.reason)
     }
 
@@ -183,8 +183,8 @@ pub struct Uncordon {
     pub node: NodeName,
 }
 
-impl Applied for Uncordon {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for Uncordon {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.uncordon(&self.node)
     }
 
@@ -204,8 +204,8 @@ pub struct Drain {
     pub grace_ms: u64,
 }
 
-impl Applied for Drain {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for Drain {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.drain(&self.node, &self.reason, self.grace_ms)
     }
 
@@ -227,8 +227,8 @@ pub struct Evict {
     pub node: NodeName,
 }
 
-impl Applied for Evict {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for Evict {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.evict(&self.node)
     }
 
@@ -246,13 +246,13 @@ pub struct NoteImages {
     pub images: BTreeSet<String>,
 }
 
-impl Applied for NoteImages {
+impl CommandHandler for NoteImages {
     fn feature_level(&self) -> u32 {
         LOCALITY_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.note_images(&self.node, &self.images)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.record_images(&self.node, &self.images)
     }
 
     fn subject(&self, _events: &[Event]) -> String {

@@ -2,25 +2,25 @@
 //! the operator's word that it will not come back.
 
 use super::rules::unknown_node;
-use crate::placement::{MemberPlacement, Placement};
-use crate::runs::{EndKind, MemberEnd, Run};
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind};
-use platform_spec::{MemberKey, NodeName, OnDisconnect, RunId};
+use crate::placement::{Placement, RankPlacement};
+use crate::runs::{EndKind, RankEnd, Run};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
+use platform_spec::{NodeName, OnDisconnect, RankKey, RunId};
 use std::collections::BTreeSet;
 
 impl Run {
     /// How long it waits for its nodes after an attempt that ended so; `None`: it does not.
-    pub fn waits_for_nodes_ms(&self, end: &EndKind) -> Option<u64> {
+    pub fn reconnect_timeout_ms(&self, end: &EndKind) -> Option<u64> {
         match self.spec.on_disconnect {
-            OnDisconnect::Wait { for_ms } if is_of_the_node(end) => Some(for_ms),
+            OnDisconnect::Wait { for_ms } if is_node_loss(end) => Some(for_ms),
             _ => None,
         }
     }
 
     /// Those of its last attempt's nodes that took it down; empty unless it waits for them.
     pub fn awaited_nodes(&self) -> BTreeSet<&NodeName> {
-        let waits = |end: &EndKind| self.waits_for_nodes_ms(end).is_some();
+        let waits = |end: &EndKind| self.reconnect_timeout_ms(end).is_some();
         let members = self.last_attempt().into_iter().flat_map(|a| &a.members);
         members
             .filter(|member| member.end.as_ref().is_some_and(|end| waits(&end.kind)))
@@ -30,20 +30,20 @@ impl Run {
 }
 
 /// Whether an attempt that ended so was taken down with its node, or by it.
-fn is_of_the_node(end: &EndKind) -> bool {
+fn is_node_loss(end: &EndKind) -> bool {
     matches!(end, EndKind::Lost | EndKind::Fenced)
 }
 
 impl State {
     /// Whether this member stays where it is when its node is lost.
-    pub(super) fn is_kept(&self, key: MemberKey) -> bool {
+    pub(super) fn survives_node_loss(&self, key: RankKey) -> bool {
         self.runs
             .get(&key.run)
             .is_some_and(|run| run.spec.on_disconnect == OnDisconnect::Keep)
     }
 
     /// The lost nodes on which a live run goes on, as far as anybody knows.
-    pub fn kept_on<'a>(&'a self, run: &'a Run) -> impl Iterator<Item = &'a NodeName> {
+    pub fn lost_nodes_of<'a>(&'a self, run: &'a Run) -> impl Iterator<Item = &'a NodeName> {
         let members = run.last_attempt().into_iter().flat_map(|a| &a.members);
         members
             .filter(|member| member.released_us.is_none())
@@ -52,12 +52,12 @@ impl State {
     }
 
     /// Whether a run is held until its nodes are there again.
-    pub fn awaits_its_nodes(&self, run: &Run) -> bool {
+    pub fn awaits_reconnect(&self, run: &Run) -> bool {
         self.is_held(run) && !run.awaited_nodes().is_empty()
     }
 
     /// Starts every run that waits for this node where it was.
-    pub(crate) fn welcome_back(&mut self, node: &NodeName) -> Vec<Event> {
+    pub(crate) fn restart_runs_awaiting(&mut self, node: &NodeName) -> Vec<Event> {
         let waiting: Vec<RunId> = self
             .held_runs()
             .filter(|run| run.awaited_nodes().contains(node))
@@ -65,22 +65,22 @@ impl State {
             .collect();
         waiting
             .into_iter()
-            .flat_map(|run| self.start_where_it_was(run))
+            .flat_map(|run| self.restart_in_place(run))
             .collect()
     }
 
     /// Grants a run that waits for its nodes what it held there. No plan is needed where nothing is to be
     /// chosen, and none could come first: this happens with the entry that brings the node back. A run
     /// whose devices or quota were taken meanwhile goes into the line.
-    pub(crate) fn start_where_it_was(&mut self, id: RunId) -> Vec<Event> {
-        let Some(run) = self.runs.get(&id).filter(|run| self.awaits_its_nodes(run)) else {
+    pub(crate) fn restart_in_place(&mut self, id: RunId) -> Vec<Event> {
+        let Some(run) = self.runs.get(&id).filter(|run| self.awaits_reconnect(run)) else {
             return Vec::new();
         };
         let Some(attempt) = run.last_attempt() else {
             return Vec::new();
         };
-        let is_there = |name: &NodeName| self.nodes.get(name).is_some_and(|node| node.is_ready());
-        if !attempt.members.iter().all(|member| is_there(&member.node)) {
+        let is_ready = |name: &NodeName| self.nodes.get(name).is_some_and(|node| node.is_ready());
+        if !attempt.members.iter().all(|member| is_ready(&member.node)) {
             return Vec::new();
         }
         let placement = Placement {
@@ -89,13 +89,13 @@ impl State {
             members: attempt
                 .members
                 .iter()
-                .map(|member| MemberPlacement {
+                .map(|member| RankPlacement {
                     node: member.node.clone(),
                     devices: member.devices.iter().map(|d| d.device.clone()).collect(),
                 })
                 .collect(),
         };
-        let mut events = self.wait_no_longer(id);
+        let mut events = self.clear_hold(id);
         if self.place(&placement).is_ok() {
             events = vec![Event::RunPlaced { run: id }];
         }
@@ -103,7 +103,7 @@ impl State {
     }
 
     /// A held run goes into the line at once.
-    fn wait_no_longer(&mut self, id: RunId) -> Vec<Event> {
+    fn clear_hold(&mut self, id: RunId) -> Vec<Event> {
         self.dequeue(id);
         if let Some(run) = self.runs.get_mut(&id) {
             run.held_until_us = None;
@@ -117,18 +117,18 @@ impl State {
     }
 
     /// An operator says that nothing lives on a lost node any more: what was kept for it starts elsewhere.
-    pub(super) fn give_up(
+    pub(super) fn give_up_node(
         &mut self,
         name: &NodeName,
         reason: &str,
         silent_since_us: Option<u64>,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let Some(node) = self.nodes.get(name) else {
             return Err(unknown_node(name.as_str(), self.nodes.keys()));
         };
         if !node.is_lost() {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("node {name} is not lost: its agent is heard"),
             )
             .hint(format!(
@@ -136,7 +136,7 @@ impl State {
                  ended; to have the runs of one that works elsewhere: platform nodes drain {name}"
             )));
         }
-        let members: Vec<MemberKey> = node.members.iter().copied().collect();
+        let members: Vec<RankKey> = node.members.iter().copied().collect();
         let waiting: Vec<RunId> = self
             .held_runs()
             .filter(|run| run.awaited_nodes().contains(name))
@@ -148,7 +148,7 @@ impl State {
         }
         let mut events = vec![Event::NodeChanged { node: name.clone() }];
         for key in members {
-            let end = MemberEnd {
+            let end = RankEnd {
                 kind: EndKind::Lost,
                 message: format!("node {name} was given up: {reason}"),
             };
@@ -156,7 +156,7 @@ impl State {
             events.extend(self.release(key, end, ended_us));
         }
         for run in waiting {
-            events.extend(self.wait_no_longer(run));
+            events.extend(self.clear_hold(run));
         }
         Ok(events)
     }

@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 impl State {
     /// A node has joined a pool, or moved there.
-    pub(super) fn settle_default_gpus(&mut self, node: &NodeDescription) {
-        let in_pool = self.makes().get(&node.pool);
+    pub(super) fn resolve_default_gpus(&mut self, node: &NodeDescription) {
+        let in_pool = self.node_types().get(&node.pool);
         if in_pool.is_none_or(|makes| makes.values().sum::<u32>() != 1) {
             return;
         }
-        let is_open = |spec: &WorkloadSpec| {
+        let is_unresolved = |spec: &WorkloadSpec| {
             let names_pool = spec.pools().any(|pool| *pool == node.pool);
             spec.precedes_nodes
                 && spec.gpus.is_none()
@@ -24,29 +24,29 @@ impl State {
                 && names_pool
         };
         let runs = self.live.iter().filter_map(|id| self.runs.get(id));
-        let open: Vec<RunId> = runs
-            .filter(|run| is_open(&run.spec))
+        let unresolved: Vec<RunId> = runs
+            .filter(|run| is_unresolved(&run.spec))
             .map(|run| run.id)
             .collect();
         // The elements of an array share one spec, and go on to.
         let mut last: Option<[Arc<WorkloadSpec>; 2]> = None;
-        for id in open {
+        for id in unresolved {
             let Some(run) = self.runs.get_mut(&id) else {
                 continue;
             };
-            let settled = match &last {
-                Some([before, settled]) if Arc::ptr_eq(before, &run.spec) => settled.clone(),
+            let resolved = match &last {
+                Some([before, resolved]) if Arc::ptr_eq(before, &run.spec) => resolved.clone(),
                 _ => Arc::new(WorkloadSpec {
                     gpus: Some(default_gpus(&node.devices)),
                     ..(*run.spec).clone()
                 }),
             };
             // The lines are ordered by what their runs ask for.
-            let is_in_line = self.derived.queues.contains(run);
+            let is_queued = self.derived.queues.contains(run);
             self.derived.queues.remove(run);
-            last = Some([std::mem::replace(&mut run.spec, settled.clone()), settled]);
-            if is_in_line {
-                self.file_anew(id);
+            last = Some([std::mem::replace(&mut run.spec, resolved.clone()), resolved]);
+            if is_queued {
+                self.update_queue_position(id);
             }
         }
     }

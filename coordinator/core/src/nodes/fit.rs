@@ -2,10 +2,10 @@
 
 use super::types::Node;
 use coordinator_admission::runs::{Shortfall, fits};
-use platform_spec::MemberDemand;
+use platform_spec::RankDemand;
 
 /// Whether the demand fits beside what is granted now. Does not look at the node's condition.
-pub fn fits_now(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
+pub fn fits_now(node: &Node, demand: &RankDemand) -> Result<(), Shortfall> {
     fits(
         &node.description,
         demand,
@@ -13,7 +13,7 @@ pub fn fits_now(node: &Node, demand: &MemberDemand) -> Result<(), Shortfall> {
             let memory_mib = node.description.devices[position].memory_mib;
             node.devices[position].fits(
                 demand.grant_on(memory_mib),
-                demand.memory_given_out(memory_mib),
+                demand.allocatable_memory(memory_mib),
             )
         },
         node.cpu_reserved_milli,

@@ -1,7 +1,7 @@
 //! Total and idle capacity per pool.
 
 use super::types::Node;
-use coordinator_admission::{Makes, NodeDescription};
+use coordinator_admission::{NodeDescription, NodeShapes};
 use platform_spec::{NodeName, PoolName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use std::sync::Arc;
 /// Sums over the nodes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Capacity {
-    counted: BTreeMap<NodeName, Counted>,
-    pub(super) makes: BTreeMap<PoolName, Makes>,
-    pub(super) sums: BTreeMap<PoolName, Sums>,
+    by_node: BTreeMap<NodeName, NodeContribution>,
+    pub(super) node_types: BTreeMap<PoolName, NodeShapes>,
+    pub(super) totals: BTreeMap<PoolName, GpuTotals>,
     /// The nodes of each pool by what of them is idle, in thousandths.
     pub(super) by_idle: BTreeMap<PoolName, BTreeSet<(u64, NodeName)>>,
     /// What of each model is idle, in thousandths, in the pools where quota is stated by model.
@@ -22,9 +22,9 @@ pub(crate) struct Capacity {
 
 /// What of the sums is one node's.
 #[derive(Debug, Clone)]
-struct Counted {
-    make: Arc<NodeDescription>,
-    pub(super) sums: Sums,
+struct NodeContribution {
+    node_type: Arc<NodeDescription>,
+    pub(super) totals: GpuTotals,
     /// Idle thousandths of each model, where they are counted.
     idle_by_model: BTreeMap<String, u64>,
     changed_index: u64,
@@ -32,7 +32,7 @@ struct Counted {
 
 /// Thousandths of devices.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct Sums {
+pub(crate) struct GpuTotals {
     /// Of all nodes, whatever their condition.
     pub(super) capacity_milli: u64,
     /// Of ready nodes, and held by nobody.
@@ -43,8 +43,8 @@ pub(crate) struct Sums {
 /// from a snapshot has forgotten it.
 impl PartialEq for Capacity {
     fn eq(&self, other: &Self) -> bool {
-        self.makes == other.makes
-            && self.sums == other.sums
+        self.node_types == other.node_types
+            && self.totals == other.totals
             && self.by_idle == other.by_idle
             && self.idle_by_model == other.idle_by_model
     }
@@ -62,43 +62,43 @@ impl Capacity {
             ..Self::default()
         };
         for node in nodes {
-            capacity.count(node, index);
+            capacity.update_node(node, index);
         }
         capacity
     }
 
     /// Takes over everything about a node.
-    pub(super) fn count(&mut self, node: &Node, index: u64) {
+    pub(super) fn update_node(&mut self, node: &Node, index: u64) {
         let name = &node.description.name;
-        if let Some(before) = self.counted.remove(name) {
+        if let Some(before) = self.by_node.remove(name) {
             self.changed.remove(&(before.changed_index, name.clone()));
-            self.uncount(name, &before);
+            self.remove_node(name, &before);
         }
-        let make = Arc::new(node.description.make());
-        let makes = self.makes.entry(make.pool.clone()).or_default();
+        let node_type = Arc::new(node.description.shape());
+        let node_types = self.node_types.entry(node_type.pool.clone()).or_default();
         // Nodes of one make share its description.
-        let make = makes
-            .get_key_value(&make)
-            .map_or(make, |(known, _)| known.clone());
-        *makes.entry(make.clone()).or_default() += 1;
-        let own = Sums {
+        let node_type = node_types
+            .get_key_value(&node_type)
+            .map_or(node_type, |(known, _)| known.clone());
+        *node_types.entry(node_type.clone()).or_default() += 1;
+        let own = GpuTotals {
             capacity_milli: node.description.devices.len() as u64 * 1000,
             idle_milli: idle_milli(node),
         };
-        let sums = self.sums.entry(make.pool.clone()).or_default();
-        sums.capacity_milli += own.capacity_milli;
-        sums.idle_milli += own.idle_milli;
+        let totals = self.totals.entry(node_type.pool.clone()).or_default();
+        totals.capacity_milli += own.capacity_milli;
+        totals.idle_milli += own.idle_milli;
         self.by_idle
-            .entry(make.pool.clone())
+            .entry(node_type.pool.clone())
             .or_default()
             .insert((own.idle_milli, name.clone()));
         self.changed.insert((index, name.clone()));
-        let idle_by_model = self.count_models(&make.pool, node, &BTreeMap::new());
-        self.counted.insert(
+        let idle_by_model = self.count_models(&node_type.pool, node, &BTreeMap::new());
+        self.by_node.insert(
             name.clone(),
-            Counted {
-                make,
-                sums: own,
+            NodeContribution {
+                node_type,
+                totals: own,
                 idle_by_model,
                 changed_index: index,
             },
@@ -125,7 +125,7 @@ impl Capacity {
         for (model, idle_milli) in &own {
             *models.entry(model.clone()).or_default() += idle_milli;
         }
-        forget(models, before);
+        subtract_models(models, before);
         own
     }
 
@@ -138,71 +138,76 @@ impl Capacity {
             .unwrap_or(0)
     }
 
-    fn uncount(&mut self, name: &NodeName, before: &Counted) {
-        let pool = &before.make.pool;
+    fn remove_node(&mut self, name: &NodeName, before: &NodeContribution) {
+        let pool = &before.node_type.pool;
         if let Some(models) = self.idle_by_model.get_mut(pool) {
-            forget(models, &before.idle_by_model);
+            subtract_models(models, &before.idle_by_model);
         }
         if let Some(nodes) = self.by_idle.get_mut(pool) {
-            nodes.remove(&(before.sums.idle_milli, name.clone()));
+            nodes.remove(&(before.totals.idle_milli, name.clone()));
         }
-        if let Some(sums) = self.sums.get_mut(pool) {
-            sums.capacity_milli -= before.sums.capacity_milli;
-            sums.idle_milli -= before.sums.idle_milli;
+        if let Some(totals) = self.totals.get_mut(pool) {
+            totals.capacity_milli -= before.totals.capacity_milli;
+            totals.idle_milli -= before.totals.idle_milli;
         }
-        let Some(makes) = self.makes.get_mut(pool) else {
+        let Some(node_types) = self.node_types.get_mut(pool) else {
             return;
         };
-        if let Some(count) = makes.get_mut(&before.make) {
+        if let Some(count) = node_types.get_mut(&before.node_type) {
             *count -= 1;
             if *count == 0 {
-                makes.remove(&before.make);
+                node_types.remove(&before.node_type);
             }
         }
-        if makes.is_empty() {
-            self.makes.remove(pool);
-            self.sums.remove(pool);
+        if node_types.is_empty() {
+            self.node_types.remove(pool);
+            self.totals.remove(pool);
             self.by_idle.remove(pool);
         }
     }
 
     /// Takes over what is granted on a node, of which nothing else changed.
-    pub(super) fn recount(&mut self, node: &Node, index: u64) {
+    pub(super) fn update_grants(&mut self, node: &Node, index: u64) {
         let name = &node.description.name;
-        let is_by_model = |counted: &Counted| self.idle_by_model.contains_key(&counted.make.pool);
+        let is_by_model = |contribution: &NodeContribution| {
+            self.idle_by_model
+                .contains_key(&contribution.node_type.pool)
+        };
         if !self.idle_by_model.is_empty()
-            && let Some(mut counted) = self.counted.get(name).filter(|c| is_by_model(c)).cloned()
+            && let Some(mut contribution) =
+                self.by_node.get(name).filter(|c| is_by_model(c)).cloned()
         {
-            let pool = counted.make.pool.clone();
-            counted.idle_by_model = self.count_models(&pool, node, &counted.idle_by_model);
-            self.counted.insert(name.clone(), counted);
+            let pool = contribution.node_type.pool.clone();
+            contribution.idle_by_model =
+                self.count_models(&pool, node, &contribution.idle_by_model);
+            self.by_node.insert(name.clone(), contribution);
         }
-        let Some(counted) = self.counted.get_mut(name) else {
+        let Some(contribution) = self.by_node.get_mut(name) else {
             return;
         };
         let idle_milli = idle_milli(node);
-        if let Some(sums) = self.sums.get_mut(&counted.make.pool) {
-            sums.idle_milli = sums.idle_milli + idle_milli - counted.sums.idle_milli;
+        if let Some(totals) = self.totals.get_mut(&contribution.node_type.pool) {
+            totals.idle_milli = totals.idle_milli + idle_milli - contribution.totals.idle_milli;
         }
-        if let Some(nodes) = self.by_idle.get_mut(&counted.make.pool) {
-            let mut entry = (counted.sums.idle_milli, name.clone());
+        if let Some(nodes) = self.by_idle.get_mut(&contribution.node_type.pool) {
+            let mut entry = (contribution.totals.idle_milli, name.clone());
             nodes.remove(&entry);
             entry.0 = idle_milli;
             nodes.insert(entry);
         }
-        counted.sums.idle_milli = idle_milli;
-        if counted.changed_index != index {
-            let mut entry = (counted.changed_index, name.clone());
+        contribution.totals.idle_milli = idle_milli;
+        if contribution.changed_index != index {
+            let mut entry = (contribution.changed_index, name.clone());
             self.changed.remove(&entry);
             entry.0 = index;
             self.changed.insert(entry);
-            counted.changed_index = index;
+            contribution.changed_index = index;
         }
     }
 }
 
 /// Takes away what was counted of each model.
-fn forget(models: &mut BTreeMap<String, u64>, before: &BTreeMap<String, u64>) {
+fn subtract_models(models: &mut BTreeMap<String, u64>, before: &BTreeMap<String, u64>) {
     for (model, idle_milli) in before {
         if let Some(idle) = models.get_mut(model) {
             *idle = idle.saturating_sub(*idle_milli);

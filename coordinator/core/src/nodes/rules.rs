@@ -1,19 +1,19 @@
 //! Nodes come, change, are withdrawn and are lost.
 
 use super::types::{DeviceGrants, Node, NodeCondition};
-use crate::runs::{EndKind, MemberEnd, StopReason};
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::{NodeDescription, Refusal, RefusalKind};
-use platform_spec::{DeviceId, MemberKey, NodeName, Pool};
+use crate::runs::{EndKind, RankEnd, StopReason};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{NodeDescription, Rejection, RejectionKind};
+use platform_spec::{DeviceId, NodeName, Pool, RankKey};
 
 /// Thousandths of CPU or MiB that a node may claim: far above any machine, and far enough below
 /// 2^64 that no sum over a cluster overflows.
-const MOST_CAPACITY: u64 = 1 << 40;
+const MAX_CAPACITY: u64 = 1 << 40;
 /// Devices that a node may claim: eight GPUs of seven slices each, with room.
-const MOST_DEVICES: usize = 1024;
+const MAX_DEVICES: usize = 1024;
 
 impl State {
-    pub(super) fn register_node(&mut self, description: &NodeDescription) -> Outcome {
+    pub(super) fn register_node(&mut self, description: &NodeDescription) -> ApplyResult {
         let name = description.name.clone();
         let mut ids: Vec<_> = description
             .devices
@@ -22,7 +22,7 @@ impl State {
             .collect();
         ids.sort_unstable();
         if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(Refusal::invalid(format!(
+            return Err(Rejection::invalid(format!(
                 "node {name} names device {} twice",
                 pair[0]
             )));
@@ -34,12 +34,12 @@ impl State {
             .chain([description.cpu_milli, description.memory_mib])
             .max()
             .unwrap_or(0);
-        if largest > MOST_CAPACITY || description.devices.len() > MOST_DEVICES {
-            return Err(Refusal::invalid(format!(
+        if largest > MAX_CAPACITY || description.devices.len() > MAX_DEVICES {
+            return Err(Rejection::invalid(format!(
                 "node {name} says that it has {} devices, and {largest} of a resource",
                 description.devices.len()
             ))
-            .allowed(format!("up to {MOST_DEVICES} devices and {MOST_CAPACITY}")));
+            .allowed(format!("up to {MAX_DEVICES} devices and {MAX_CAPACITY}")));
         }
         self.pools
             .entry(description.pool.clone())
@@ -50,15 +50,15 @@ impl State {
         let Some(node) = self.nodes.get(&name) else {
             self.nodes
                 .insert(name.clone(), Node::new(description.clone()));
-            self.note_node(&name);
-            self.settle_default_gpus(description);
+            self.reindex_node(&name);
+            self.resolve_default_gpus(description);
             return Ok(vec![Event::NodeChanged { node: name }]);
         };
         if *node.description == *description && !node.is_lost() && !node.is_unheard {
             return Ok(Vec::new());
         }
         let rebooted = node.description.boot_id != description.boot_id;
-        let gone: Vec<MemberKey> = node
+        let lost_ranks: Vec<RankKey> = node
             .members
             .iter()
             .filter(|key| rebooted || self.holds_device_not_in(**key, node, description))
@@ -70,10 +70,10 @@ impl State {
             "a device it held has vanished"
         };
         let mut events = Vec::new();
-        for key in gone {
+        for key in lost_ranks {
             events.extend(self.release(
                 key,
-                MemberEnd {
+                RankEnd {
                     kind: EndKind::Lost,
                     message: message.to_owned(),
                 },
@@ -94,7 +94,7 @@ impl State {
                         .map_or_else(DeviceGrants::default, |position| before[position].clone())
                 })
                 .collect();
-            node.withhold();
+            node.update_blocked_devices();
             if node.condition == NodeCondition::Lost {
                 node.condition = NodeCondition::Ready;
             }
@@ -102,10 +102,10 @@ impl State {
             node.is_unheard = false;
             node.unsent.clear();
         }
-        self.note_node(&name);
-        self.settle_default_gpus(description);
+        self.reindex_node(&name);
+        self.resolve_default_gpus(description);
         events.push(Event::NodeChanged { node: name.clone() });
-        events.extend(self.welcome_back(&name));
+        events.extend(self.restart_runs_awaiting(&name));
         Ok(events)
     }
 
@@ -113,7 +113,7 @@ impl State {
     /// what was granted of it.
     fn holds_device_not_in(
         &self,
-        key: MemberKey,
+        key: RankKey,
         node: &Node,
         description: &NodeDescription,
     ) -> bool {
@@ -138,7 +138,11 @@ impl State {
             })
     }
 
-    pub(super) fn lose_node(&mut self, name: &NodeName, silent_since_us: Option<u64>) -> Outcome {
+    pub(super) fn mark_node_lost(
+        &mut self,
+        name: &NodeName,
+        silent_since_us: Option<u64>,
+    ) -> ApplyResult {
         let time_us = self.time_us;
         let node = self.node_mut(name)?;
         if node.is_lost() {
@@ -146,23 +150,23 @@ impl State {
         }
         node.lost_us = Some(time_us);
         node.is_unheard = false;
-        let keep = matches!(
+        let is_cordoned = matches!(
             node.condition,
             NodeCondition::Cordoned { .. } | NodeCondition::Draining { .. }
         );
         // A cordon outlives the loss: an operator's word stands until an operator takes it back.
-        if !keep {
+        if !is_cordoned {
             node.condition = NodeCondition::Lost;
         }
         let members = node.members.clone();
-        self.note_node(name);
+        self.reindex_node(name);
         self.notify_of_node(name, "is lost", "its agent did not renew its lease");
         let mut events = vec![Event::NodeChanged { node: name.clone() }];
         for key in members {
-            if self.is_kept(key) {
+            if self.survives_node_loss(key) {
                 continue;
             }
-            let end = MemberEnd {
+            let end = RankEnd {
                 kind: EndKind::Lost,
                 message: format!("node {name} was not heard past its lease"),
             };
@@ -171,19 +175,19 @@ impl State {
         Ok(events)
     }
 
-    pub(super) fn cordon(&mut self, name: &NodeName, reason: &str) -> Outcome {
+    pub(super) fn cordon(&mut self, name: &NodeName, reason: &str) -> ApplyResult {
         self.node_mut(name)?.condition = NodeCondition::Cordoned {
             reason: reason.to_owned(),
         };
-        self.note_node(name);
+        self.reindex_node(name);
         Ok(vec![Event::NodeChanged { node: name.clone() }])
     }
 
-    pub(super) fn uncordon(&mut self, name: &NodeName) -> Outcome {
+    pub(super) fn uncordon(&mut self, name: &NodeName) -> ApplyResult {
         let node = self.node_mut(name)?;
         if node.condition == NodeCondition::Lost {
             return Err(
-                Refusal::new(RefusalKind::Conflict, format!("node {name} is lost")).hint(
+                Rejection::new(RejectionKind::Conflict, format!("node {name} is lost")).hint(
                     "it takes runs again once its agent is heard: start platform agent there",
                 ),
             );
@@ -194,19 +198,19 @@ impl State {
             NodeCondition::Ready
         };
         node.launch_failures = 0;
-        self.note_node(name);
+        self.reindex_node(name);
         let mut events = vec![Event::NodeChanged { node: name.clone() }];
-        events.extend(self.welcome_back(name));
+        events.extend(self.restart_runs_awaiting(name));
         Ok(events)
     }
 
-    pub(crate) fn drain(&mut self, name: &NodeName, reason: &str, grace_ms: u64) -> Outcome {
+    pub(crate) fn drain(&mut self, name: &NodeName, reason: &str, grace_ms: u64) -> ApplyResult {
         let deadline_us = self.time_us.saturating_add(grace_ms.saturating_mul(1000));
         self.node_mut(name)?.condition = NodeCondition::Draining {
             reason: reason.to_owned(),
             deadline_us,
         };
-        self.note_node(name);
+        self.reindex_node(name);
         let mut events = vec![Event::NodeChanged { node: name.clone() }];
         if grace_ms == 0 {
             events.extend(self.evict(name)?);
@@ -214,7 +218,7 @@ impl State {
         Ok(events)
     }
 
-    pub(super) fn evict(&mut self, name: &NodeName) -> Outcome {
+    pub(super) fn evict(&mut self, name: &NodeName) -> ApplyResult {
         let time_us = self.time_us;
         let node = self.node_mut(name)?;
         match node.condition {
@@ -228,7 +232,7 @@ impl State {
             .collect())
     }
 
-    pub(super) fn node_mut(&mut self, name: &NodeName) -> Result<&mut Node, Refusal> {
+    pub(super) fn node_mut(&mut self, name: &NodeName) -> Result<&mut Node, Rejection> {
         let known = self.nodes.contains_key(name);
         if !known {
             return Err(unknown_node(name.as_str(), self.nodes.keys()));
@@ -240,10 +244,10 @@ impl State {
 }
 
 /// The refusal of a node that is not there.
-pub fn unknown_node<'a>(given: &str, known: impl Iterator<Item = &'a NodeName>) -> Refusal {
+pub fn unknown_node<'a>(given: &str, known: impl Iterator<Item = &'a NodeName>) -> Rejection {
     let known: Vec<&str> = known.map(NodeName::as_str).collect();
-    Refusal::new(
-        RefusalKind::NotFound,
+    Rejection::new(
+        RejectionKind::NotFound,
         format!("node {given:?} does not exist"),
     )
     .allowed(if known.is_empty() {

@@ -2,7 +2,7 @@
 
 use crate::health::KnownFault;
 use coordinator_admission::NodeDescription;
-use platform_spec::{DeviceId, Grant, MemberKey, WHOLE_DEVICE_MILLI};
+use platform_spec::{DeviceId, Grant, RankKey, WHOLE_DEVICE_MILLI};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub struct Node {
     /// Memory reserved, MiB.
     pub memory_reserved_mib: u64,
     /// Members holding something here.
-    pub members: BTreeSet<MemberKey>,
+    pub members: BTreeSet<RankKey>,
     /// Launches that failed in a row by the node's own fault.
     pub launch_failures: u32,
     /// Since when it is not heard past its lease; absent: it is heard. A cordon outlives the loss, so
@@ -33,16 +33,16 @@ pub struct Node {
     pub is_unheard: bool,
     /// Members of which it had something to send when it was lost: files, metrics, models or logs.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub unsent: BTreeSet<MemberKey>,
+    pub unsent: BTreeSet<RankKey>,
     /// What is wrong with it and its devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<KnownFault>,
     /// Container images that lie there, by their full names.
-    #[serde(default, skip_serializing_if = "holds_none")]
+    #[serde(default, skip_serializing_if = "has_no_images")]
     pub images: Arc<BTreeSet<String>>,
 }
 
-fn holds_none(images: &Arc<BTreeSet<String>>) -> bool {
+fn has_no_images(images: &Arc<BTreeSet<String>>) -> bool {
     images.is_empty()
 }
 
@@ -72,7 +72,7 @@ pub enum NodeCondition {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct DeviceGrants {
     /// Holder to its share.
-    pub holders: BTreeMap<MemberKey, Grant>,
+    pub holders: BTreeMap<RankKey, Grant>,
     /// Sum of the shares, in thousandths.
     pub share_milli: u32,
     /// Sum of the memory, MiB.
@@ -84,11 +84,11 @@ pub struct DeviceGrants {
 
 impl DeviceGrants {
     /// Whether `grant` fits beside what is granted already, where so much of the device's memory is given
-    /// out (`MemberDemand::memory_given_out`).
-    pub fn fits(&self, grant: Grant, given_out_mib: u64) -> bool {
+    /// out (`RankDemand::allocatable_memory`).
+    pub fn fits(&self, grant: Grant, allocatable_mib: u64) -> bool {
         !self.is_withheld
             && self.share_milli + grant.share_milli <= WHOLE_DEVICE_MILLI
-            && self.memory_mib.saturating_add(grant.memory_mib) <= given_out_mib
+            && self.memory_mib.saturating_add(grant.memory_mib) <= allocatable_mib
     }
 
     /// Thousandths that somebody could have.
@@ -101,14 +101,14 @@ impl DeviceGrants {
     }
 
     /// Adds a holder. The caller has checked [`Self::fits`].
-    pub fn add(&mut self, holder: MemberKey, grant: Grant) {
+    pub fn add(&mut self, holder: RankKey, grant: Grant) {
         self.share_milli += grant.share_milli;
         self.memory_mib += grant.memory_mib;
         self.holders.insert(holder, grant);
     }
 
     /// Removes a holder, giving its grant back.
-    pub fn remove(&mut self, holder: MemberKey) -> Option<Grant> {
+    pub fn remove(&mut self, holder: RankKey) -> Option<Grant> {
         let grant = self.holders.remove(&holder)?;
         self.share_milli -= grant.share_milli;
         self.memory_mib -= grant.memory_mib;
@@ -139,26 +139,30 @@ impl Node {
 
     /// Whether new allocations may be placed here.
     pub fn is_ready(&self) -> bool {
-        self.condition == NodeCondition::Ready && !self.is_unheard && self.unfit().is_none()
+        self.condition == NodeCondition::Ready
+            && !self.is_unheard
+            && self.blocking_fault().is_none()
     }
 
     /// The fault of the node as a whole for which it takes nothing new, if there is one.
-    pub fn unfit(&self) -> Option<&KnownFault> {
+    pub fn blocking_fault(&self) -> Option<&KnownFault> {
         self.faults
             .iter()
-            .find(|known| known.fault.device.is_none() && known.withholds())
+            .find(|known| known.fault.device.is_none() && known.blocks_placement())
     }
 
     /// Whether a fault keeps one of its devices from being given to anybody.
-    pub fn withholds(&self, device: &DeviceId) -> bool {
+    pub fn is_device_blocked(&self, device: &DeviceId) -> bool {
         let mut faults = self.faults.iter();
-        faults.any(|known| known.is_of(device) && known.withholds())
+        faults.any(|known| known.affects(device) && known.blocks_placement())
     }
 
     /// Withholds those devices whose faults say so, and no others.
-    pub fn withhold(&mut self) {
+    pub fn update_blocked_devices(&mut self) {
         let devices = self.description.devices.iter();
-        let withheld: Vec<bool> = devices.map(|device| self.withholds(&device.id)).collect();
+        let withheld: Vec<bool> = devices
+            .map(|device| self.is_device_blocked(&device.id))
+            .collect();
         for (grants, is_withheld) in self.devices.iter_mut().zip(withheld) {
             grants.is_withheld = is_withheld;
         }

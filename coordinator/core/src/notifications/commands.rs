@@ -5,25 +5,25 @@ use super::types::{
     Notice, Topic,
 };
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{DAY_US, PEOPLE_LEVEL, is_name};
 use serde::{Deserialize, Serialize};
 
-const MOST_CHANNELS: usize = 1_000;
-const MOST_CHANNELS_OF_AN_OWNER: usize = 10;
-const MOST_NETWORKS: usize = 100;
+const MAX_CHANNELS: usize = 1_000;
+const MAX_CHANNELS_PER_OWNER: usize = 10;
+const MAX_NETWORKS: usize = 100;
 /// Longer than a week, so that a weekly report is sent once.
-const KEYS_KEPT_US: u64 = 8 * DAY_US;
-const MOST_KEYS: usize = 20_000;
-const LONGEST_KEY_BYTES: usize = 200;
+const KEY_RETENTION_US: u64 = 8 * DAY_US;
+const MAX_KEYS: usize = 20_000;
+const MAX_KEY_BYTES: usize = 200;
 
-fn changed() -> Outcome {
+fn changed() -> ApplyResult {
     Ok(vec![Event::NotificationsChanged])
 }
 
 /// New settings may repair any channel, so each is tried again at once.
-fn settings_changed(state: &mut State) -> Outcome {
+fn settings_changed(state: &mut State) -> ApplyResult {
     for channel in &mut state.notifications.channels {
         channel.revision = state.index;
     }
@@ -50,27 +50,27 @@ pub struct Notify {
     pub text: String,
 }
 
-impl Applied for Notify {
+impl CommandHandler for Notify {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        if !(1..=LONGEST_KEY_BYTES).contains(&self.key.len()) {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        if !(1..=MAX_KEY_BYTES).contains(&self.key.len()) {
             let message = format!("the key of a notice has {} bytes", self.key.len());
-            return Err(Refusal::invalid(message).allowed(format!("1 to {LONGEST_KEY_BYTES}")));
+            return Err(Rejection::invalid(message).allowed(format!("1 to {MAX_KEY_BYTES}")));
         }
-        let (now_us, taken) = (state.time_us, &mut state.notifications.taken_us);
-        let is_kept = |at_us: u64| now_us - at_us <= KEYS_KEPT_US;
-        if taken.get(&self.key).copied().is_some_and(is_kept) {
+        let (now_us, used_keys) = (state.time_us, &mut state.notifications.taken_us);
+        let is_retained = |at_us: u64| now_us - at_us <= KEY_RETENTION_US;
+        if used_keys.get(&self.key).copied().is_some_and(is_retained) {
             return Ok(Vec::new());
         }
-        taken.retain(|_, at_us| is_kept(*at_us));
-        if taken.len() >= MOST_KEYS {
-            let message = format!("{MOST_KEYS} reports and requests were sent within 8 days");
-            return Err(Refusal::refused(message).hint("try again later"));
+        used_keys.retain(|_, at_us| is_retained(*at_us));
+        if used_keys.len() >= MAX_KEYS {
+            let message = format!("{MAX_KEYS} reports and requests were sent within 8 days");
+            return Err(Rejection::refused(message).hint("try again later"));
         }
-        taken.insert(self.key.clone(), now_us);
+        used_keys.insert(self.key.clone(), now_us);
         let notice = Notice::new(now_us, self.topic, &self.key, &self.title, &self.text);
         state.notify_audience(&self.to, &notice);
         changed()
@@ -98,43 +98,46 @@ pub struct SetChannel {
     pub replace: bool,
 }
 
-impl Applied for SetChannel {
+impl CommandHandler for SetChannel {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let (ChannelKey { owner, name }, index) = (&self.key, state.index);
         if !is_name(name) {
             return Err(
-                Refusal::invalid(format!("channel name {name:?} is not valid")).allowed(
+                Rejection::invalid(format!("channel name {name:?} is not valid")).allowed(
                     "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
                 ),
             );
         }
         let channels = &mut state.notifications.channels;
-        if let Some(known) = channels.iter_mut().find(|known| known.key == self.key) {
+        if let Some(existing) = channels
+            .iter_mut()
+            .find(|existing| existing.key == self.key)
+        {
             if !self.replace {
                 let message = format!("{owner} has a channel {name} already");
-                return Err(Refusal::new(RefusalKind::Conflict, message)
+                return Err(Rejection::new(RejectionKind::Conflict, message)
                     .hint("choose another name, or change this channel with --replace"));
             }
-            known.target = self.target.clone();
-            known.topics.clone_from(&self.topics);
-            known.revision = index;
+            existing.target = self.target.clone();
+            existing.topics.clone_from(&self.topics);
+            existing.revision = index;
             return changed();
         }
         let own = channels
             .iter()
             .filter(|one| one.key.owner == *owner)
             .count();
-        if own >= MOST_CHANNELS_OF_AN_OWNER || channels.len() >= MOST_CHANNELS {
+        if own >= MAX_CHANNELS_PER_OWNER || channels.len() >= MAX_CHANNELS {
             let all = channels.len();
-            return Err(Refusal::refused(format!(
+            return Err(Rejection::refused(format!(
                 "{owner} has {own} channels, and the platform {all}"
             ))
             .allowed(format!(
-                "{MOST_CHANNELS_OF_AN_OWNER} for each owner, {MOST_CHANNELS} in all"
+                "{MAX_CHANNELS_PER_OWNER} for each owner, {MAX_CHANNELS} in all"
             ))
             .hint("remove one with: platform notifications remove NAME"));
         }
@@ -168,13 +171,13 @@ pub struct RemoveChannel {
     pub key: ChannelKey,
 }
 
-impl Applied for RemoveChannel {
+impl CommandHandler for RemoveChannel {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        let id = state.notifications.named(&self.key)?.id;
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        let id = state.notifications.channel_by_key(&self.key)?.id;
         state.notifications.channels.retain(|one| one.id != id);
         changed()
     }
@@ -184,7 +187,7 @@ impl Applied for RemoveChannel {
     }
 
     fn record(&self, state: &State) -> Record {
-        let channel = state.notifications.named(&self.key).ok();
+        let channel = state.notifications.channel_by_key(&self.key).ok();
         Record::default().with("undelivered", &channel.map(|one| one.queue.undelivered()))
     }
 }
@@ -196,12 +199,12 @@ pub struct SetMailServer {
     pub mail: Option<Box<MailSettings>>,
 }
 
-impl Applied for SetMailServer {
+impl CommandHandler for SetMailServer {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.notifications.mail = self.mail.as_deref().cloned();
         settings_changed(state)
     }
@@ -232,22 +235,22 @@ pub struct AllowNetwork {
     pub is_allowed: bool,
 }
 
-impl Applied for AllowNetwork {
+impl CommandHandler for AllowNetwork {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let (network, allowed) = (&self.network, &mut state.notifications.allowed_networks);
         if self.is_allowed {
-            if allowed.len() >= MOST_NETWORKS && !allowed.contains(network) {
-                let message = format!("{MOST_NETWORKS} networks are allowed already");
-                return Err(Refusal::refused(message).hint("replace several by a wider one"));
+            if allowed.len() >= MAX_NETWORKS && !allowed.contains(network) {
+                let message = format!("{MAX_NETWORKS} networks are allowed already");
+                return Err(Rejection::refused(message).hint("replace several by a wider one"));
             }
             allowed.insert(network.clone());
         } else if !allowed.remove(network) {
             let message = format!("{network} is not in the list of allowed networks");
-            return Err(Refusal::new(RefusalKind::NotFound, message)
+            return Err(Rejection::new(RejectionKind::NotFound, message)
                 .hint("see the list with: platform notifications settings"));
         }
         settings_changed(state)
@@ -269,12 +272,12 @@ pub struct ComposeMessage {
     pub channel: u64,
 }
 
-impl Applied for ComposeMessage {
+impl CommandHandler for ComposeMessage {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let (index, now_us) = (state.index, state.time_us);
         let Some(channel) = state.notifications.channel_mut(self.channel) else {
             return Ok(Vec::new());
@@ -312,12 +315,12 @@ pub struct NoteDelivery {
     pub error: Option<String>,
 }
 
-impl Applied for NoteDelivery {
+impl CommandHandler for NoteDelivery {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let now_us = state.time_us;
         let channel = state.notifications.channel_mut(self.channel);
         let queue = channel.map(|channel| &mut channel.queue).filter(|queue| {

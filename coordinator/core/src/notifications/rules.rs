@@ -3,20 +3,20 @@
 //! Notices are queued in the log entry that causes them, so no crash can come between an event and its notice. A user's
 //! channel gets only what the API would show that user at that moment.
 
-use super::types::{Audience, ChannelOwner, Notice, Notifications, Topic, cut_to};
+use super::types::{Audience, ChannelOwner, Notice, Notifications, Topic, truncate_with_ellipsis};
 use crate::audit;
 use crate::budgets::{BudgetScope, validation};
 use crate::runs::{Run, RunOutcome, RunPhase};
 use crate::state::{Event, State};
-use coordinator_admission::quotas::tenant_and_above;
+use coordinator_admission::quotas::tenant_and_ancestors;
 use platform_spec::{ArrayId, ModelName, NodeName, Role, TenantName, utc_text};
 use std::collections::BTreeMap;
 
 /// How much of a reason that a user or a node has written goes into a notice.
-const LONGEST_REASON_BYTES: usize = 500;
+const MAX_REASON_BYTES: usize = 500;
 
 /// Decides by a channel's owner whether it gets a notice.
-type Receives<'a> = &'a dyn Fn(&State, &ChannelOwner) -> bool;
+type RecipientFilter<'a> = &'a dyn Fn(&State, &ChannelOwner) -> bool;
 
 impl State {
     /// Channels and their settings.
@@ -40,14 +40,14 @@ impl State {
     fn has_role_in(&self, owner: &ChannelOwner, needed: Role, tenant: &TenantName) -> bool {
         let needed = match owner {
             ChannelOwner::User(_, own) if own == tenant => needed,
-            ChannelOwner::User(_, own) if self.lies_in(tenant, own) => Role::TenantAdmin,
+            ChannelOwner::User(_, own) if self.is_in_subtree(tenant, own) => Role::TenantAdmin,
             _ => Role::PlatformAdmin,
         };
         self.has_role(owner, needed)
     }
 
-    pub(crate) fn lies_in(&self, tenant: &TenantName, above: &TenantName) -> bool {
-        tenant_and_above(&self.tenants, tenant).any(|one| one.name == *above)
+    pub(crate) fn is_in_subtree(&self, tenant: &TenantName, root: &TenantName) -> bool {
+        tenant_and_ancestors(&self.tenants, tenant).any(|one| one.name == *root)
     }
 
     fn is_subscribed(&self, topic: Topic) -> bool {
@@ -55,7 +55,7 @@ impl State {
         channels.any(|channel| channel.topics.contains(&topic))
     }
 
-    fn queue_notice(&mut self, notice: &Notice, receives: Receives<'_>) {
+    fn queue_notice(&mut self, notice: &Notice, receives: RecipientFilter<'_>) {
         for position in 0..self.notifications.channels.len() {
             let channel = &self.notifications.channels[position];
             if channel.topics.contains(&notice.topic) && receives(self, &channel.key.owner) {
@@ -76,7 +76,7 @@ impl State {
     }
 
     /// Queues a notice for each run that has ended, and one for a whole array when its last element has.
-    pub(crate) fn notify_of_ends(&mut self, events: &[Event]) {
+    pub(crate) fn notify_of_ended_runs(&mut self, events: &[Event]) {
         if self.notifications.channels.is_empty() {
             return;
         }
@@ -87,21 +87,21 @@ impl State {
                 Event::ArrayChanged { array } => self.runs.get(&array.first_run()),
                 _ => None,
             };
-            let Some(run) = run.filter(|run| !self.is_part_of_something(run)) else {
+            let Some(run) = run.filter(|run| !self.is_managed_run(run)) else {
                 continue;
             };
             let notice = match &run.element {
                 Some(element) if arrays.contains(&element.array) => None,
                 Some(element) => {
                     arrays.push(element.array);
-                    self.end_of_array(element.array, &run.spec.name)
+                    self.array_end_notice(element.array, &run.spec.name)
                 }
-                None => self.end_of_run(run),
+                None => self.run_end_notice(run),
             };
             let Some(notice) = notice else {
                 continue;
             };
-            let submitter = ChannelOwner::User(run.user.clone(), run.users_tenant().clone());
+            let submitter = ChannelOwner::User(run.user.clone(), run.submitter_tenant().clone());
             let tenant = run.tenant.clone();
             self.queue_notice(&notice, &|state, owner| {
                 (*owner == submitter || *owner == ChannelOwner::PlatformTeam)
@@ -111,7 +111,7 @@ impl State {
     }
 
     /// Whether the platform has started this run for a deployment, a pipeline or the data check of a schedule.
-    fn is_part_of_something(&self, run: &Run) -> bool {
+    fn is_managed_run(&self, run: &Run) -> bool {
         let schedules = self.schedules.get(&run.tenant).into_iter();
         let mut schedules = schedules.flat_map(BTreeMap::values);
         run.spec.serving.is_some()
@@ -119,28 +119,28 @@ impl State {
             || schedules.any(|schedule| schedule.check.run == Some(run.id))
     }
 
-    fn end_of_run(&self, run: &Run) -> Option<Notice> {
+    fn run_end_notice(&self, run: &Run) -> Option<Notice> {
         let RunPhase::Ended { outcome, .. } = &run.phase else {
             return None;
         };
-        let (how, why) = match outcome {
+        let (status, detail) = match outcome {
             RunOutcome::Succeeded => ("succeeded", None),
             RunOutcome::Failed => {
                 let end = run.last_attempt().and_then(|last| last.end.as_ref());
-                ("failed", end.map(|end| end.words()))
+                ("failed", end.map(|end| end.describe()))
             }
             RunOutcome::Cancelled => {
-                let why = run.cancelled.as_ref().map(|one| match &one.reason {
+                let detail = run.cancelled.as_ref().map(|one| match &one.reason {
                     Some(reason) => format!("by {}: {reason}", one.by),
                     None => format!("by {}", one.by),
                 });
-                ("was cancelled", why)
+                ("was cancelled", detail)
             }
         };
         let (id, name) = (run.id.to_string(), &run.spec.name);
-        let why = why.map(|why| cut_to(&why, LONGEST_REASON_BYTES) + "\n");
-        let (title, why) = (format!("{id} {how}: {name}"), why.unwrap_or_default());
-        let text = format!("{why}Details: platform runs show {id}");
+        let detail = detail.map(|detail| truncate_with_ellipsis(&detail, MAX_REASON_BYTES) + "\n");
+        let (title, detail) = (format!("{id} {status}: {name}"), detail.unwrap_or_default());
+        let text = format!("{detail}Details: platform runs show {id}");
         Some(Notice::new(
             self.time_us,
             Topic::RunEnded,
@@ -150,14 +150,16 @@ impl State {
         ))
     }
 
-    fn end_of_array(&self, array: ArrayId, name: &str) -> Option<Notice> {
-        let line = self.array_line(array).filter(|line| line.is_over())?;
+    fn array_end_notice(&self, array: ArrayId, name: &str) -> Option<Notice> {
+        let progress = self
+            .array_progress(array)
+            .filter(|progress| progress.is_finished())?;
         let (id, title) = (array.to_string(), format!("{array} has ended: {name}"));
         let text = format!(
             "{} succeeded, {} failed, {} cancelled\nDetails: platform runs list --array {id}",
-            line.succeeded(),
-            line.failed(),
-            line.cancelled()
+            progress.succeeded(),
+            progress.failed(),
+            progress.cancelled()
         );
         Some(Notice::new(
             self.time_us,
@@ -175,19 +177,19 @@ impl State {
             return;
         };
         let (budget, meter) = (&account.budget, &account.meter);
-        let standing = match (meter.reached, budget.stop) {
+        let status = match (meter.reached, budget.stop) {
             (false, _) => "is near its end",
             (true, false) => "is spent",
             (true, true) => "is spent, and stops new runs",
         };
         let scope = budget.scope.clone();
-        let title = format!("budget {name} of {scope} {standing}");
-        let spent = validation::spent_words(budget, meter, at_us, &self.policy);
+        let title = format!("budget {name} of {scope} {status}");
+        let spent = validation::describe_spending(budget, meter, at_us, &self.policy);
         let text = format!("{spent}\nDetails: platform budgets show {name}");
         let notice = Notice::new(at_us, Topic::Budget, name, &title, &text);
         self.queue_notice(&notice, &|state, owner| match (&scope, owner) {
             (BudgetScope::Tenant(tenant), ChannelOwner::User(_, own))
-                if !state.lies_in(own, tenant) =>
+                if !state.is_in_subtree(own, tenant) =>
             {
                 state.has_role_in(owner, Role::Viewer, tenant)
             }
@@ -205,9 +207,14 @@ impl State {
         else {
             return;
         };
-        let (tenant, subject) = (deployment.tenant.clone(), audit::release(model, version));
-        let askers_tenant = release.home(&tenant).unwrap_or_else(|| tenant.clone());
-        let asker = ChannelOwner::User(release.by.clone(), askers_tenant);
+        let (tenant, subject) = (
+            deployment.tenant.clone(),
+            audit::release_subject(model, version),
+        );
+        let requester_tenant = release
+            .requester_tenant(&tenant)
+            .unwrap_or_else(|| tenant.clone());
+        let requester = ChannelOwner::User(release.by.clone(), requester_tenant);
         let title = format!("{} asks for approval of {model} v{version}", release.by);
         let text = format!(
             "{}\nDecide before {}: platform approvals show {subject}",
@@ -216,7 +223,7 @@ impl State {
         );
         let notice = Notice::new(self.time_us, Topic::Approval, &subject, &title, &text);
         self.queue_notice(&notice, &|state, owner| {
-            *owner != asker && state.has_role_in(owner, Role::TenantAdmin, &tenant)
+            *owner != requester && state.has_role_in(owner, Role::TenantAdmin, &tenant)
         });
     }
 
@@ -233,15 +240,15 @@ impl State {
     }
 
     /// Tells of a node that `is` ill or lost. Every user may see nodes.
-    pub(crate) fn notify_of_node(&mut self, node: &NodeName, is: &str, why: &str) {
+    pub(crate) fn notify_of_node(&mut self, node: &NodeName, status: &str, detail: &str) {
         if !self.is_subscribed(Topic::Node) {
             return;
         }
-        let (title, why) = (
-            format!("node {node} {is}"),
-            cut_to(why, LONGEST_REASON_BYTES),
+        let (title, detail) = (
+            format!("node {node} {status}"),
+            truncate_with_ellipsis(detail, MAX_REASON_BYTES),
         );
-        let text = format!("{why}\nDetails: platform nodes show {node}");
+        let text = format!("{detail}\nDetails: platform nodes show {node}");
         let notice = Notice::new(self.time_us, Topic::Node, node.as_str(), &title, &text);
         self.queue_notice(&notice, &|state, owner| state.has_role(owner, Role::Viewer));
     }

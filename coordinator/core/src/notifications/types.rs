@@ -3,18 +3,18 @@
 //! A notice is one piece of news. Notices wait in a channel's queue until they are composed into a message. A channel has
 //! at most one message under way, which never changes: so messages arrive in order, and a repeat equals the first try.
 
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 /// Most bytes that wait in one channel: about 15,000 ended runs. Past it the oldest notices are dropped and counted.
-pub const LONGEST_QUEUE_BYTES: usize = 2 * 1024 * 1024;
+pub const MAX_QUEUE_BYTES: usize = 2 * 1024 * 1024;
 /// Most bytes of notices in one message. Slack cuts a message at 40,000 characters.
-const LONGEST_MESSAGE_BYTES: usize = 32_000;
-const LONGEST_TITLE_BYTES: usize = 200;
-const LONGEST_TEXT_BYTES: usize = 30_000;
+const MAX_MESSAGE_BYTES: usize = 32_000;
+const MAX_TITLE_BYTES: usize = 200;
+const MAX_TEXT_BYTES: usize = 30_000;
 /// Counted for the topic and time of a notice, so that empty notices fill a queue too.
 const NOTICE_OVERHEAD_BYTES: usize = 32;
 
@@ -145,8 +145,8 @@ impl Notice {
             at_us,
             topic,
             subject: subject.to_owned(),
-            title: cut_to(&title.replace(char::is_control, " "), LONGEST_TITLE_BYTES),
-            text: cut_to(text, LONGEST_TEXT_BYTES),
+            title: truncate_with_ellipsis(&title.replace(char::is_control, " "), MAX_TITLE_BYTES),
+            text: truncate_with_ellipsis(text, MAX_TEXT_BYTES),
         }
     }
 
@@ -156,11 +156,11 @@ impl Notice {
 }
 
 /// The text, or its beginning with an ellipsis.
-pub fn cut_to(text: &str, most_bytes: usize) -> String {
-    if text.len() <= most_bytes {
+pub fn truncate_with_ellipsis(text: &str, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
         return text.to_owned();
     }
-    format!("{}…", &text[..text.floor_char_boundary(most_bytes)])
+    format!("{}…", &text[..text.floor_char_boundary(max_bytes)])
 }
 
 /// The notices that are delivered together.
@@ -219,7 +219,7 @@ impl ChannelQueue {
     pub(crate) fn push(&mut self, notice: Notice) {
         self.waiting_bytes += notice.bytes();
         self.waiting.push_back(notice);
-        while self.waiting_bytes > LONGEST_QUEUE_BYTES && self.pop().is_some() {
+        while self.waiting_bytes > MAX_QUEUE_BYTES && self.pop().is_some() {
             self.dropped += 1;
         }
     }
@@ -237,7 +237,7 @@ impl ChannelQueue {
         }
         let (mut notices, mut bytes) = (Vec::new(), 0);
         while let Some(next) = self.waiting.front()
-            && (notices.is_empty() || bytes + next.bytes() <= LONGEST_MESSAGE_BYTES)
+            && (notices.is_empty() || bytes + next.bytes() <= MAX_MESSAGE_BYTES)
         {
             bytes += next.bytes();
             notices.extend(self.pop());
@@ -305,11 +305,11 @@ impl Notifications {
     }
 
     /// The channel of this owner and name.
-    pub fn named(&self, key: &ChannelKey) -> Result<&Channel, Refusal> {
+    pub fn channel_by_key(&self, key: &ChannelKey) -> Result<&Channel, Rejection> {
         let found = self.channels.iter().find(|channel| channel.key == *key);
         found.ok_or_else(|| {
             let message = format!("{} has no channel {:?}", key.owner, key.name);
-            Refusal::new(RefusalKind::NotFound, message)
+            Rejection::new(RejectionKind::NotFound, message)
                 .hint("see the channels with: platform notifications list")
         })
     }

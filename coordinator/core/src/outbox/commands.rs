@@ -1,6 +1,6 @@
 //! Records on their way to the ledger database.
 
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{
     DEPLOYMENTS_LEVEL, Decision, OFF_PLATFORM_LEVEL, OffPlatformRow, OutboxBody, TrafficRow,
 };
@@ -13,13 +13,13 @@ pub struct KeepTraffic {
     pub rows: Vec<TrafficRow>,
 }
 
-impl Applied for KeepTraffic {
+impl CommandHandler for KeepTraffic {
     fn feature_level(&self) -> u32 {
         DEPLOYMENTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        Ok(state.keep(self.rows.iter().cloned().map(OutboxBody::Traffic)))
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        Ok(state.export_records(self.rows.iter().cloned().map(OutboxBody::Traffic)))
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -34,13 +34,13 @@ pub struct KeepOffPlatform {
     pub rows: Vec<OffPlatformRow>,
 }
 
-impl Applied for KeepOffPlatform {
+impl CommandHandler for KeepOffPlatform {
     fn feature_level(&self) -> u32 {
         OFF_PLATFORM_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        Ok(state.keep(self.rows.iter().cloned().map(OutboxBody::OffPlatform)))
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        Ok(state.export_records(self.rows.iter().cloned().map(OutboxBody::OffPlatform)))
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -55,8 +55,8 @@ pub struct AcknowledgeOutbox {
     pub through: u64,
 }
 
-impl Applied for AcknowledgeOutbox {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for AcknowledgeOutbox {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         Ok(state.acknowledge_outbox(self.through))
     }
 
@@ -72,10 +72,10 @@ pub struct KeepDecisions {
     pub decisions: Vec<Decision>,
 }
 
-impl Applied for KeepDecisions {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for KeepDecisions {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let decisions = self.decisions.iter().cloned().map(Box::new);
-        Ok(state.keep(decisions.map(OutboxBody::Decision)))
+        Ok(state.export_records(decisions.map(OutboxBody::Decision)))
     }
 
     fn subject(&self, _events: &[Event]) -> String {

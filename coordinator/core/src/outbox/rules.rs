@@ -5,7 +5,7 @@ use platform_spec::{AUDIT_RECORDS_LEVEL, AuditEntry, OutboxBody, OutboxRecord};
 
 impl State {
     /// Whether audit entries hold a [`Record`](crate::audit::Record), and not the text of earlier releases.
-    pub(crate) fn audits_records(&self) -> bool {
+    pub(crate) fn uses_json_audit(&self) -> bool {
         self.rules >= AUDIT_RECORDS_LEVEL
     }
 
@@ -55,7 +55,10 @@ impl State {
     }
 
     /// What changes nothing: it goes to the books and leaves no trace here.
-    pub(super) fn keep(&mut self, bodies: impl Iterator<Item = OutboxBody>) -> Vec<Event> {
+    pub(super) fn export_records(
+        &mut self,
+        bodies: impl Iterator<Item = OutboxBody>,
+    ) -> Vec<Event> {
         bodies.for_each(|body| self.push_outbox(body));
         Vec::new()
     }

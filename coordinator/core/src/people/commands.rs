@@ -2,22 +2,22 @@
 //!
 //! The audit names users only. Full names and addresses stay out of it, so that a person can be forgotten.
 
-use super::types::{AdoptionNote, Person, PersonDetails, Roster, Stay};
+use super::types::{AdoptionNote, Person, PersonDetails, Roster, Tenure};
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind, ensure};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
+use coordinator_admission::{Rejection, RejectionKind, ensure};
 use platform_spec::{PEOPLE_LEVEL, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// People in the directory, with those who have left.
-const MOST_PEOPLE: usize = 10_000;
-const MOST_OS_USERS: usize = 16;
-const MOST_NOTES: usize = 10_000;
+const MAX_PEOPLE: usize = 10_000;
+const MAX_OS_USERS: usize = 16;
+const MAX_NOTES: usize = 10_000;
 /// Largest count of one note.
-const MOST_NOTED: u32 = 100_000;
+const MAX_NOTE_COUNT: u32 = 100_000;
 /// Longest name, address, team or text of a note, in characters.
-const LONGEST_TEXT: usize = 200;
+const MAX_TEXT_CHARS: usize = 200;
 
 impl State {
     /// The list of engineers, and the notes for the adoption report.
@@ -26,20 +26,20 @@ impl State {
     }
 }
 
-fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
+fn check_text(what: &str, text: &str) -> Result<(), Rejection> {
     ensure(
-        text.chars().count() <= LONGEST_TEXT && !text.contains(char::is_control),
+        text.chars().count() <= MAX_TEXT_CHARS && !text.contains(char::is_control),
         || {
-            Refusal::invalid(format!("{what} is too long or has control characters"))
-                .allowed(format!("one line of at most {LONGEST_TEXT} characters"))
+            Rejection::invalid(format!("{what} is too long or has control characters"))
+                .allowed(format!("one line of at most {MAX_TEXT_CHARS} characters"))
         },
     )
 }
 
-fn check_size(people: usize) -> Result<(), Refusal> {
-    ensure(people <= MOST_PEOPLE, || {
-        Refusal::refused(format!("the directory would have {people} people"))
-            .allowed(format!("at most {MOST_PEOPLE}, with those who have left"))
+fn check_size(people: usize) -> Result<(), Rejection> {
+    ensure(people <= MAX_PEOPLE, || {
+        Rejection::refused(format!("the directory would have {people} people"))
+            .allowed(format!("at most {MAX_PEOPLE}, with those who have left"))
             .hint("import engineers only; erase a former one with: platform people remove USER --forget")
     })
 }
@@ -52,11 +52,11 @@ pub struct ListedPerson {
     /// Name, address, team and operating-system users.
     pub details: PersonDetails,
     /// From when until when the person is there.
-    pub stay: Stay,
+    pub stay: Tenure,
 }
 
 impl ListedPerson {
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), Rejection> {
         let Self {
             user,
             details,
@@ -66,13 +66,13 @@ impl ListedPerson {
         for text in texts.into_iter().flatten().chain(&details.os_users) {
             check_text(&format!("a field of {user}"), text)?;
         }
-        ensure(details.os_users.len() <= MOST_OS_USERS, || {
+        ensure(details.os_users.len() <= MAX_OS_USERS, || {
             let count = details.os_users.len();
-            Refusal::invalid(format!("{user} has {count} operating-system users"))
-                .allowed(format!("at most {MOST_OS_USERS}"))
+            Rejection::invalid(format!("{user} has {count} operating-system users"))
+                .allowed(format!("at most {MAX_OS_USERS}"))
         })?;
         ensure(stay.since_us < stay.end_us(), || {
-            Refusal::invalid(format!("{user} leaves before joining"))
+            Rejection::invalid(format!("{user} leaves before joining"))
         })
     }
 }
@@ -103,7 +103,7 @@ pub struct ImportPlan {
 
 impl ImportPeople {
     /// What the import would do at `now_us`, or why it is refused.
-    pub fn plan(&self, state: &State, now_us: u64) -> Result<ImportPlan, Refusal> {
+    pub fn plan(&self, state: &State, now_us: u64) -> Result<ImportPlan, Rejection> {
         self.check()?;
         let known = &state.roster.people;
         let is_first = known.values().all(|person| person.stays.is_empty());
@@ -115,14 +115,14 @@ impl ImportPeople {
         };
         if self.replace {
             for person in plan.people.values_mut() {
-                person.stay_from(now_us, None);
+                person.set_tenure_from(now_us, None);
             }
         }
         for listed in &self.people {
             let entry = plan.people.entry(listed.user.clone());
             let person = entry.or_insert_with(|| Person::new(from_us));
             person.details.clone_from(&listed.details);
-            person.stay_from(from_us, Some(listed.stay));
+            person.set_tenure_from(from_us, Some(listed.stay));
         }
         check_size(plan.people.len())?;
         for (user, person) in &plan.people {
@@ -140,9 +140,9 @@ impl ImportPeople {
         Ok(plan)
     }
 
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), Rejection> {
         ensure(!self.people.is_empty(), || {
-            Refusal::invalid("the import lists nobody")
+            Rejection::invalid("the import lists nobody")
         })?;
         check_size(self.people.len())?;
         let mut users = BTreeSet::new();
@@ -151,11 +151,11 @@ impl ImportPeople {
             listed.check()?;
             let user = &listed.user;
             ensure(users.insert(user), || {
-                Refusal::invalid(format!("{user} is listed twice"))
+                Rejection::invalid(format!("{user} is listed twice"))
             })?;
             for os_user in &listed.details.os_users {
                 if let Some(other) = owners.insert(os_user, user).filter(|other| *other != user) {
-                    return Err(Refusal::invalid(format!(
+                    return Err(Rejection::invalid(format!(
                         "{other} and {user} both have the operating-system user {os_user:?}"
                     ))
                     .hint("leave shared accounts out: the report lists their use separately"));
@@ -166,12 +166,12 @@ impl ImportPeople {
     }
 }
 
-impl Applied for ImportPeople {
+impl CommandHandler for ImportPeople {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.roster.people = self.plan(state, state.time_us)?.people;
         Ok(vec![Event::SettingsChanged])
     }
@@ -198,12 +198,12 @@ pub struct RemovePerson {
     pub forget: bool,
 }
 
-impl Applied for RemovePerson {
+impl CommandHandler for RemovePerson {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let now_us = state.time_us;
         let people = &mut state.roster.people;
         if self.forget {
@@ -212,7 +212,7 @@ impl Applied for RemovePerson {
             check_size(people.len() + usize::from(!people.contains_key(&self.user)))?;
             let entry = people.entry(self.user.clone());
             let person = entry.or_insert_with(|| Person::new(now_us));
-            person.stay_from(now_us, None);
+            person.set_tenure_from(now_us, None);
         }
         Ok(vec![Event::SettingsChanged])
     }
@@ -233,21 +233,21 @@ pub struct AddNote {
     pub note: AdoptionNote,
 }
 
-impl Applied for AddNote {
+impl CommandHandler for AddNote {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let note = &self.note;
         check_text("the text of the note", &note.text)?;
-        ensure((1..=MOST_NOTED).contains(&note.count), || {
-            Refusal::invalid(format!("the count {} is out of range", note.count))
-                .allowed(format!("1 to {MOST_NOTED}"))
+        ensure((1..=MAX_NOTE_COUNT).contains(&note.count), || {
+            Rejection::invalid(format!("the count {} is out of range", note.count))
+                .allowed(format!("1 to {MAX_NOTE_COUNT}"))
         })?;
         let roster = &mut state.roster;
-        ensure(roster.notes.len() < MOST_NOTES, || {
-            Refusal::refused(format!("there are {MOST_NOTES} notes already"))
+        ensure(roster.notes.len() < MAX_NOTES, || {
+            Rejection::refused(format!("there are {MAX_NOTES} notes already"))
                 .hint("remove old ones with: platform adoption note remove NUMBER")
         })?;
         roster.last_note += 1;
@@ -277,21 +277,21 @@ pub struct RemoveNote {
 
 impl RemoveNote {
     /// The note that would be removed.
-    pub fn note<'a>(&self, state: &'a State) -> Result<&'a AdoptionNote, Refusal> {
+    pub fn note<'a>(&self, state: &'a State) -> Result<&'a AdoptionNote, Rejection> {
         state.roster.notes.get(&self.number).ok_or_else(|| {
             let message = format!("note {} does not exist", self.number);
-            Refusal::new(RefusalKind::NotFound, message)
+            Rejection::new(RejectionKind::NotFound, message)
                 .hint("see the notes with: platform adoption note list")
         })
     }
 }
 
-impl Applied for RemoveNote {
+impl CommandHandler for RemoveNote {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         self.note(state)?;
         state.roster.notes.remove(&self.number);
         Ok(vec![Event::SettingsChanged])

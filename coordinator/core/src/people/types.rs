@@ -30,7 +30,7 @@ pub struct Person {
     /// From this time on `stays` decides whether the person counts. Before it, their sign-on account does.
     pub listed_us: u64,
     /// When the person counts as an engineer, oldest first, without overlap.
-    pub stays: Vec<Stay>,
+    pub stays: Vec<Tenure>,
 }
 
 /// What an import says about a person beside their dates.
@@ -48,14 +48,14 @@ pub struct PersonDetails {
 
 /// A time in which a person counts as an engineer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stay {
+pub struct Tenure {
     /// Start. 0: before anything that the platform has recorded.
     pub since_us: u64,
     /// End, exclusive. Absent: none is known.
     pub until_us: Option<u64>,
 }
 
-impl Stay {
+impl Tenure {
     /// The end, as a number that compares.
     pub fn end_us(self) -> u64 {
         self.until_us.unwrap_or(u64::MAX)
@@ -78,21 +78,21 @@ impl Person {
     }
 
     /// Replaces the stays from `from_us` on by `wanted`. Earlier time is untouched, so past reports stay as they were.
-    pub fn stay_from(&mut self, from_us: u64, wanted: Option<Stay>) {
+    pub fn set_tenure_from(&mut self, from_us: u64, tenure: Option<Tenure>) {
         self.stays.retain(|stay| stay.since_us < from_us);
         if let Some(last) = self.stays.last_mut() {
             last.until_us = Some(last.end_us().min(from_us));
         }
-        let Some(mut wanted) = wanted else {
+        let Some(mut tenure) = tenure else {
             return;
         };
-        wanted.since_us = wanted.since_us.max(from_us);
-        if wanted.since_us >= wanted.end_us() {
+        tenure.since_us = tenure.since_us.max(from_us);
+        if tenure.since_us >= tenure.end_us() {
             return;
         }
         match self.stays.last_mut() {
-            Some(last) if last.end_us() == wanted.since_us => last.until_us = wanted.until_us,
-            _ => self.stays.push(wanted),
+            Some(last) if last.end_us() == tenure.since_us => last.until_us = tenure.until_us,
+            _ => self.stays.push(tenure),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! What the run of a pipeline asks for.
 
 use super::types::{ModelDecision, Step, full_key};
-use crate::audit::{Record, release};
+use crate::audit::{Record, release_subject};
 use crate::deployments::{Release, ReleasePhase};
-use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::{Refusal, ensure};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
+use coordinator_admission::{Rejection, ensure};
 use platform_spec::{
     DataSource, INTEGRITY_LEVEL, LaunchOptions, ModelName, PIPELINE_TAG, PIPELINES_LEVEL, PoolName,
     RunId, STEP_TAG, StepOptions, WorkloadSpec, check_function_name,
@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Steps of one pipeline. Each stays in the replicated state, as every run does.
-const MOST_STEPS: usize = 100_000;
+const MAX_STEPS: usize = 100_000;
 /// Data sources that a step may name.
-const MOST_SOURCES: usize = 100;
+const MAX_SOURCES: usize = 100;
 /// Longest address, hash or reason, in bytes.
-const LONGEST_TEXT: usize = 1_024;
+const MAX_TEXT_BYTES: usize = 1_024;
 /// Models that one pipeline may deploy.
-const MOST_DECISIONS: usize = 1_000;
+const MAX_DECISIONS: usize = 1_000;
 
 /// Give a pipeline the run of a step: one that has computed the same, or else a new one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -57,32 +57,32 @@ pub struct SubmitStep {
 }
 
 impl SubmitStep {
-    fn check(&self, state: &State) -> Result<(), Refusal> {
+    fn check(&self, state: &State) -> Result<(), Rejection> {
         for name in [&self.pipeline_name, &self.function] {
             check_function_name(name)
-                .map_err(|(wrong, allowed)| Refusal::invalid(wrong).allowed(allowed))?;
+                .map_err(|(error, allowed)| Rejection::invalid(error).allowed(allowed))?;
         }
         let data = self.data.iter();
         let data = data.flat_map(|one| std::iter::once(&one.address).chain(&one.fingerprint));
         let mut texts = data.chain([&self.code]).chain(&self.cache_reason);
-        let is_short = texts.all(|text| text.len() <= LONGEST_TEXT);
-        ensure(is_short && self.data.len() <= MOST_SOURCES, || {
-            Refusal::invalid("the step names too much data").allowed(format!(
-                "{MOST_SOURCES} sources, with addresses and hashes of up to {LONGEST_TEXT} bytes"
+        let is_short = texts.all(|text| text.len() <= MAX_TEXT_BYTES);
+        ensure(is_short && self.data.len() <= MAX_SOURCES, || {
+            Rejection::invalid("the step names too much data").allowed(format!(
+                "{MAX_SOURCES} sources, with addresses and hashes of up to {MAX_TEXT_BYTES} bytes"
             ))
         })?;
         let pipeline = state.pipelines.runs.get(&self.pipeline);
         ensure(
-            pipeline.is_none_or(|one| one.steps.len() < MOST_STEPS),
+            pipeline.is_none_or(|one| one.steps.len() < MAX_STEPS),
             || {
-                Refusal::refused(format!("{} has {MOST_STEPS} steps", self.pipeline))
-                    .allowed(format!("at most {MOST_STEPS}"))
+                Rejection::refused(format!("{} has {MAX_STEPS} steps", self.pipeline))
+                    .allowed(format!("at most {MAX_STEPS}"))
                     .hint("let each step do more")
             },
         )?;
         let is_own = |run: &&RunId| pipeline.is_some_and(|one| one.steps.contains_key(run));
         match self.needs.iter().find(|run| !is_own(run)) {
-            Some(run) => Err(Refusal::invalid(format!(
+            Some(run) => Err(Rejection::invalid(format!(
                 "{run} is no step of {}",
                 self.pipeline
             ))),
@@ -90,7 +90,7 @@ impl SubmitStep {
         }
     }
 
-    fn spec(&self, of_pipeline: &WorkloadSpec) -> Result<WorkloadSpec, Refusal> {
+    fn spec(&self, pipeline_spec: &WorkloadSpec) -> Result<WorkloadSpec, Rejection> {
         let options = (*self.options).clone();
         let mut spec = WorkloadSpec {
             name: self.name.clone(),
@@ -110,11 +110,11 @@ impl SubmitStep {
                 shm_size_mib: options.shm_size_mib,
                 ..LaunchOptions::default()
             },
-            ..of_pipeline.companion()
+            ..pipeline_spec.helper_spec()
         };
         if let Some(pool) = &options.pool {
             let pool = PoolName::new(pool)
-                .map_err(|wrong| Refusal::invalid(wrong.to_string()).allowed(wrong.allowed))?;
+                .map_err(|error| Rejection::invalid(error.to_string()).allowed(error.allowed))?;
             spec = spec.in_pool(&pool);
         }
         if let Some(path) = options.requirements_path {
@@ -130,7 +130,7 @@ impl SubmitStep {
     }
 }
 
-impl Applied for SubmitStep {
+impl CommandHandler for SubmitStep {
     fn feature_level(&self) -> u32 {
         match self.cache_reason {
             Some(_) => INTEGRITY_LEVEL,
@@ -138,40 +138,47 @@ impl Applied for SubmitStep {
         }
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         self.check(state)?;
-        let own = state.driving(self.pipeline)?;
-        let (tenant, user, home) = (own.tenant.clone(), own.user.clone(), own.home.clone());
-        let spec = self.spec(&own.spec)?;
-        let key = full_key(&self.key, self.options.image.as_deref(), &own.spec);
+        let driver = state.active_pipeline_run(self.pipeline)?;
+        let (tenant, user, home) = (
+            driver.tenant.clone(),
+            driver.user.clone(),
+            driver.home.clone(),
+        );
+        let spec = self.spec(&driver.spec)?;
+        let key = full_key(&self.key, self.options.image.as_deref(), &driver.spec);
         let accepts = |run: &RunId| self.cache_reason.is_none() || self.reuse == Some(*run);
         let mut events = Vec::new();
-        let run = match state.computed(self.pipeline, &tenant, &key, self.newer_than, accepts) {
-            Some(run) => run,
-            None => {
-                // Without a role: the priority is the pipeline's, which has been admitted.
-                let admitted = state.admit(&tenant, None, spec)?;
-                let run = state.new_run(Arc::new(admitted.spec), &tenant, &user, None);
-                state.note_home(run, home);
-                state.queue(run);
-                let step = Step {
-                    pipeline: self.pipeline,
-                    key,
-                    function: self.function.clone(),
-                    code: self.code.clone(),
-                    data: self.data.clone(),
-                };
-                state.pipelines.add_step(run, step);
-                events.push(Event::RunQueued {
-                    run,
-                    again: false,
-                    warnings: admitted.warnings,
-                });
-                run
-            }
-        };
-        let pipeline = state.pipelines.begin(self.pipeline, &self.pipeline_name);
-        let is_new = pipeline.take_step(run, &self.needs, self.cache_reason.clone());
+        let run =
+            match state.find_cached_step(self.pipeline, &tenant, &key, self.newer_than, accepts) {
+                Some(run) => run,
+                None => {
+                    // Without a role: the priority is the pipeline's, which has been admitted.
+                    let admitted = state.admit(&tenant, None, spec)?;
+                    let run = state.new_run(Arc::new(admitted.spec), &tenant, &user, None);
+                    state.set_home_tenant(run, home);
+                    state.queue(run);
+                    let step = Step {
+                        pipeline: self.pipeline,
+                        key,
+                        function: self.function.clone(),
+                        code: self.code.clone(),
+                        data: self.data.clone(),
+                    };
+                    state.pipelines.add_step(run, step);
+                    events.push(Event::RunQueued {
+                        run,
+                        again: false,
+                        warnings: admitted.warnings,
+                    });
+                    run
+                }
+            };
+        let pipeline = state
+            .pipelines
+            .get_or_create(self.pipeline, &self.pipeline_name);
+        let is_new = pipeline.add_step(run, &self.needs, self.cache_reason.clone());
         events.push(Event::StepTaken { run, is_new });
         Ok(events)
     }
@@ -227,11 +234,11 @@ impl DecideModel {
             Some(ReleasePhase::AwaitingApproval) => "awaiting-approval",
             _ => "kept",
         };
-        let of_release = |release: &Release| {
+        let release_reason = |release: &Release| {
             let failure = release.failure.clone();
             failure.unwrap_or_else(|| format!("its release is {}", release.phase.as_str()))
         };
-        let reason = self.refusal.clone().or_else(|| release.map(of_release));
+        let reason = self.refusal.clone().or_else(|| release.map(release_reason));
         ModelDecision {
             model: self.model.clone(),
             version: self.version,
@@ -241,30 +248,30 @@ impl DecideModel {
     }
 }
 
-impl Applied for DecideModel {
+impl CommandHandler for DecideModel {
     fn feature_level(&self) -> u32 {
         PIPELINES_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.driving(self.pipeline)?;
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.active_pipeline_run(self.pipeline)?;
         check_function_name(&self.pipeline_name)
-            .map_err(|(wrong, allowed)| Refusal::invalid(wrong).allowed(allowed))?;
+            .map_err(|(error, allowed)| Rejection::invalid(error).allowed(allowed))?;
         let known = state.pipelines.runs.get(&self.pipeline);
-        let has_room = known.is_none_or(|one| one.decisions.len() < MOST_DECISIONS);
+        let has_room = known.is_none_or(|one| one.decisions.len() < MAX_DECISIONS);
         let is_short = self
             .refusal
             .as_ref()
-            .is_none_or(|text| text.len() <= LONGEST_TEXT);
+            .is_none_or(|text| text.len() <= MAX_TEXT_BYTES);
         ensure(has_room && is_short, || {
-            Refusal::invalid("the decision cannot be kept").allowed(format!(
-                "{MOST_DECISIONS} decisions for each pipeline, with reasons of up to {LONGEST_TEXT} bytes"
+            Rejection::invalid("the decision cannot be kept").allowed(format!(
+                "{MAX_DECISIONS} decisions for each pipeline, with reasons of up to {MAX_TEXT_BYTES} bytes"
             ))
         })?;
         let decision = self.decision(state);
         let decisions = &mut state
             .pipelines
-            .begin(self.pipeline, &self.pipeline_name)
+            .get_or_create(self.pipeline, &self.pipeline_name)
             .decisions;
         if decisions.contains(&decision) {
             return Ok(Vec::new());
@@ -277,7 +284,7 @@ impl Applied for DecideModel {
     }
 
     fn subject(&self, _events: &[Event]) -> String {
-        release(&self.model, self.version)
+        release_subject(&self.model, self.version)
     }
 
     fn record(&self, state: &State) -> Record {

@@ -3,10 +3,10 @@
 //! The tenant's runs with the key of a step are its cache candidates. The pipeline's run checks what they have read, and
 //! names the one to reuse. A pipeline always gets a run that it has used before, so that it continues after a crash.
 
-use super::types::{Pipelines, full_key, gives_result};
+use super::types::{Pipelines, can_succeed, full_key};
 use crate::runs::{Run, RunPhase};
 use crate::state::{Event, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{LEADER, RunId, TenantName};
 use std::collections::BTreeSet;
 
@@ -17,11 +17,14 @@ impl State {
     }
 
     /// A run that may ask for steps: it runs, and nobody has cancelled it.
-    pub(super) fn driving(&self, id: RunId) -> Result<&Run, Refusal> {
+    pub(super) fn active_pipeline_run(&self, id: RunId) -> Result<&Run, Rejection> {
         let run = self.runs.get(&id);
         let run = run.filter(|run| run.phase == RunPhase::Active && run.cancelled.is_none());
         run.ok_or_else(|| {
-            Refusal::new(RefusalKind::Conflict, format!("{id} does not run any more"))
+            Rejection::new(
+                RejectionKind::Conflict,
+                format!("{id} does not run any more"),
+            )
         })
     }
 
@@ -33,7 +36,7 @@ impl State {
     ) -> impl Iterator<Item = RunId> + Clone + use<'a> {
         let runs = self.pipelines.by_key.get(key).into_iter().flatten().rev();
         runs.filter_map(|id| self.runs.get(id))
-            .filter(move |run| run.tenant == *tenant && gives_result(run))
+            .filter(move |run| run.tenant == *tenant && can_succeed(run))
             .map(|run| run.id)
     }
 
@@ -48,7 +51,7 @@ impl State {
     }
 
     /// The run for a full key: the one that the pipeline has used before, else the newest that it accepts.
-    pub(super) fn computed(
+    pub(super) fn find_cached_step(
         &self,
         pipeline: RunId,
         tenant: &TenantName,
@@ -65,7 +68,7 @@ impl State {
     }
 
     /// Cancels the steps of pipelines that have ended, and tells schedules of ended runs.
-    pub(crate) fn follow_pipelines(&mut self, events: &mut Vec<Event>) {
+    pub(crate) fn reconcile_pipelines(&mut self, events: &mut Vec<Event>) {
         if self.pipelines.is_empty() && self.schedules.is_empty() {
             return;
         }
@@ -74,7 +77,7 @@ impl State {
         while let Some(event) = events.get(next) {
             next += 1;
             if let Event::RunEnded { run } = *event {
-                self.tell_schedules_of_end(run);
+                self.update_schedules_on_end(run);
                 events.extend(self.cancel_steps(run));
             }
         }
@@ -85,23 +88,23 @@ impl State {
             return Vec::new();
         };
         let live = pipeline.steps.keys().filter(|run| self.live.contains(run));
-        let mut abandoned: Vec<RunId> = live.copied().collect();
-        if !abandoned.is_empty() {
+        let mut orphans: Vec<RunId> = live.copied().collect();
+        if !orphans.is_empty() {
             for other in self
                 .live
                 .iter()
                 .filter_map(|id| self.pipelines.runs.get(id))
             {
-                abandoned.retain(|run| !other.steps.contains_key(run));
+                orphans.retain(|run| !other.steps.contains_key(run));
             }
         }
         let reason = format!("its pipeline {ended} has ended");
         let cancel = |run| self.cancel(run, LEADER, Some(reason.clone()));
-        abandoned.into_iter().flat_map(cancel).flatten().collect()
+        orphans.into_iter().flat_map(cancel).flatten().collect()
     }
 
     /// I6: every live step has a live pipeline that waits for it, or has been told to stop.
-    pub(crate) fn steps_end_with_their_pipelines(&self, fresh: &Self) -> Vec<String> {
+    pub(crate) fn check_pipeline_invariants(&self, fresh: &Self) -> Vec<String> {
         let pipelines = self
             .live
             .iter()
@@ -111,13 +114,14 @@ impl State {
             .live
             .iter()
             .filter(|id| self.pipelines.steps.contains_key(id));
-        let steps = steps.filter(|id| !wanted.contains(id) && gives_result(&self.runs[*id]));
-        let mut wrong: Vec<String> = steps
+        let steps = steps.filter(|id| !wanted.contains(id) && can_succeed(&self.runs[*id]));
+        let mut violations: Vec<String> = steps
             .map(|id| format!("{id} outlives its pipeline"))
             .collect();
         if fresh.pipelines != self.pipelines {
-            wrong.push("steps are found by other keys than after a snapshot is read".to_owned());
+            violations
+                .push("steps are found by other keys than after a snapshot is read".to_owned());
         }
-        wrong
+        violations
     }
 }

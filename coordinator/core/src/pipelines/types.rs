@@ -85,7 +85,7 @@ impl Pipelines {
     }
 
     /// The pipeline of a run, which becomes one if it is not yet.
-    pub(crate) fn begin(&mut self, run: RunId, name: &str) -> &mut Pipeline {
+    pub(crate) fn get_or_create(&mut self, run: RunId, name: &str) -> &mut Pipeline {
         self.runs.entry(run).or_insert_with(|| Pipeline {
             name: name.to_owned(),
             started_by: None,
@@ -109,10 +109,10 @@ impl Pipelines {
     /// A step and all steps from which its inputs come, oldest first.
     pub fn lineage(&self, run: RunId) -> BTreeSet<RunId> {
         let mut found = BTreeSet::new();
-        let mut open = vec![run];
-        while let Some(run) = open.pop() {
+        let mut pending = vec![run];
+        while let Some(run) = pending.pop() {
             if self.steps.contains_key(&run) && found.insert(run) {
-                open.extend(self.needs(run));
+                pending.extend(self.needs(run));
             }
         }
         found
@@ -121,7 +121,7 @@ impl Pipelines {
 
 impl Pipeline {
     /// Adds a step. Answers whether it is new to this pipeline.
-    pub(super) fn take_step(
+    pub(super) fn add_step(
         &mut self,
         run: RunId,
         needs: &[RunId],
@@ -144,7 +144,7 @@ impl Pipeline {
 }
 
 /// Whether a run has its result, or may still get it.
-pub(super) fn gives_result(run: &Run) -> bool {
+pub(super) fn can_succeed(run: &Run) -> bool {
     match &run.phase {
         RunPhase::Ended { outcome, .. } => *outcome == RunOutcome::Succeeded,
         _ => run.cancelled.is_none(),
@@ -152,9 +152,14 @@ pub(super) fn gives_result(run: &Run) -> bool {
 }
 
 /// The client's key, with the parts of the environment that the server decides.
-pub(super) fn full_key(key: &str, image: Option<&str>, of_pipeline: &WorkloadSpec) -> String {
-    let image = image.or(of_pipeline.image.as_deref());
-    let parts = (key, image, &of_pipeline.environment, &of_pipeline.secrets);
+pub(super) fn full_key(key: &str, image: Option<&str>, pipeline_spec: &WorkloadSpec) -> String {
+    let image = image.or(pipeline_spec.image.as_deref());
+    let parts = (
+        key,
+        image,
+        &pipeline_spec.environment,
+        &pipeline_spec.secrets,
+    );
     let parts = serde_json::to_vec(&parts).expect("text is JSON");
     blake3::hash(&parts).to_hex().to_string()
 }

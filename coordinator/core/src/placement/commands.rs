@@ -2,7 +2,7 @@
 
 use super::types::{Placement, Preemption};
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::TIME_SHARING_LEVEL;
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +13,8 @@ pub struct Place {
     pub placements: Vec<Placement>,
 }
 
-impl Applied for Place {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for Place {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         Ok(state.place_all(&self.placements))
     }
 
@@ -44,13 +44,13 @@ pub struct Preempt {
     pub preemptions: Vec<Preemption>,
 }
 
-impl Applied for Preempt {
+impl CommandHandler for Preempt {
     fn feature_level(&self) -> u32 {
         let moves = self.preemptions.iter().any(|one| one.moves_to.is_some());
         if moves { TIME_SHARING_LEVEL } else { 1 }
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         Ok(state.preempt_all(&self.preemptions))
     }
 

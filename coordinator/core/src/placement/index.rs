@@ -10,5 +10,5 @@ pub(crate) struct Locality {
     /// The run that was placed last with each content, and when.
     pub(super) placed_last: BTreeMap<Arc<str>, (u64, RunId)>,
     /// Nodes with each image, by its full name; shared, as plans are tried on copies.
-    pub(super) holders: Arc<BTreeMap<String, BTreeSet<NodeName>>>,
+    pub(super) nodes_by_image: Arc<BTreeMap<String, BTreeSet<NodeName>>>,
 }

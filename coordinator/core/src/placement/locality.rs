@@ -6,29 +6,29 @@
 use super::index::Locality;
 use crate::nodes::{Node, unknown_node};
 use crate::runs::Run;
-use crate::state::{Outcome, State};
-use coordinator_admission::Refusal;
+use crate::state::{ApplyResult, State};
+use coordinator_admission::Rejection;
 use platform_spec::{NodeName, RunId, WorkloadSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Names of images that a node may tell of: agents keep some twenty, and people a few more.
-pub const MOST_IMAGES: usize = 256;
+pub const MAX_IMAGES: usize = 256;
 /// Of the nodes with an image so many are looked at for a run: one that all have is no reason to look at all.
-const MOST_HOLDERS: usize = 256;
+const MAX_SCANNED_NODES: usize = 256;
 /// Of those with room.
-const MOST_NEAR: usize = 32;
+const MAX_WARM_NODES: usize = 32;
 /// Of a name, with its registry, its tag and its digest.
-pub const LONGEST_IMAGE_BYTES: usize = 512;
+pub const MAX_IMAGE_NAME_BYTES: usize = 512;
 
 /// What has to be on a node before the run can start there: its image, else its packed files.
-fn content(spec: &WorkloadSpec) -> Option<&str> {
+fn cache_key(spec: &WorkloadSpec) -> Option<&str> {
     spec.image.as_deref().or(spec.source_sha256.as_deref())
 }
 
 /// One name for all by which engines know an image: a registry and a tag that are left out mean the first registry
 /// there was, and `latest`; a digest says all that a tag does.
-fn full_name(image: &str) -> String {
+fn normalize_image(image: &str) -> String {
     let name = image.strip_prefix("docker.io/").unwrap_or(image);
     let name = name.strip_prefix("library/").unwrap_or(name);
     let (named, digest) = match name.split_once('@') {
@@ -45,8 +45,8 @@ fn full_name(image: &str) -> String {
     }
 }
 
-fn full_names(images: &BTreeSet<String>) -> BTreeSet<String> {
-    images.iter().map(|image| full_name(image)).collect()
+fn normalize_images(images: &BTreeSet<String>) -> BTreeSet<String> {
+    images.iter().map(|image| normalize_image(image)).collect()
 }
 
 /// Whether a run could start there now, as far as a glance tells.
@@ -58,18 +58,19 @@ fn has_room(node: &Node, spec: &WorkloadSpec) -> bool {
 impl State {
     /// Nodes that hold what the run brings along, as far as is known: where it was itself first, then where a run with
     /// the same was last, then others that say they have its image.
-    pub fn nodes_near(&self, run: &Run) -> Vec<NodeName> {
+    pub fn warm_nodes(&self, run: &Run) -> Vec<NodeName> {
         let spec = &run.spec;
-        let image = spec.image.as_deref().map(full_name);
-        let holders = image.and_then(|image| self.derived.locality.holders.get(&image));
-        let last = content(spec).and_then(|content| self.derived.locality.placed_last.get(content));
+        let image = spec.image.as_deref().map(normalize_image);
+        let holders = image.and_then(|image| self.derived.locality.nodes_by_image.get(&image));
+        let last =
+            cache_key(spec).and_then(|cache_key| self.derived.locality.placed_last.get(cache_key));
         let last = last.and_then(|(_, last)| self.runs.get(last));
         let attempts = [Some(run), last].into_iter().flatten();
         let members = attempts.filter_map(|run| run.last_attempt());
         let members = members.flat_map(|attempt| &attempt.members);
         // A node that has let go of the image is told from one whose agent does not say what it has.
         let may_hold = |name: &&NodeName| {
-            holders.is_none_or(|holders| holders.contains(*name) || !self.says_its_images(name))
+            holders.is_none_or(|holders| holders.contains(*name) || !self.reports_images(name))
         };
         let has_room = |name: &&NodeName| {
             let node = self.nodes.get(*name);
@@ -78,44 +79,48 @@ impl State {
         let others = holders
             .into_iter()
             .flatten()
-            .take(MOST_HOLDERS)
+            .take(MAX_SCANNED_NODES)
             .filter(has_room);
         members
             .map(|member| &member.node)
             .filter(may_hold)
-            .chain(others.take(MOST_NEAR))
+            .chain(others.take(MAX_WARM_NODES))
             .cloned()
             .collect()
     }
 
-    fn says_its_images(&self, name: &NodeName) -> bool {
+    fn reports_images(&self, name: &NodeName) -> bool {
         let node = self.nodes.get(name);
         node.is_some_and(|node| !node.images.is_empty())
     }
 
     /// Whether it is not known yet that exactly these images lie on a node.
-    pub fn images_are_news(&self, node: &NodeName, images: &BTreeSet<String>) -> bool {
+    pub fn images_changed(&self, node: &NodeName, images: &BTreeSet<String>) -> bool {
         let node = self.nodes.get(node);
-        node.is_some_and(|node| *node.images != full_names(images))
+        node.is_some_and(|node| *node.images != normalize_images(images))
     }
 
     /// What an agent says of the images on its node; nobody's act, so the audit does not name it.
-    pub(crate) fn note_images(&mut self, name: &NodeName, images: &BTreeSet<String>) -> Outcome {
+    pub(crate) fn record_images(
+        &mut self,
+        name: &NodeName,
+        images: &BTreeSet<String>,
+    ) -> ApplyResult {
         let longest = images.iter().map(String::len).max().unwrap_or(0);
-        if images.len() > MOST_IMAGES || longest > LONGEST_IMAGE_BYTES {
-            return Err(Refusal::invalid(format!(
+        if images.len() > MAX_IMAGES || longest > MAX_IMAGE_NAME_BYTES {
+            return Err(Rejection::invalid(format!(
                 "node {name} tells of {} images, the longest in {longest} bytes",
                 images.len()
             ))
             .allowed(format!(
-                "up to {MOST_IMAGES} of {LONGEST_IMAGE_BYTES} bytes"
+                "up to {MAX_IMAGES} of {MAX_IMAGE_NAME_BYTES} bytes"
             )));
         }
         let Some(node) = self.nodes.get_mut(name) else {
             return Err(unknown_node(name.as_str(), self.nodes.keys()));
         };
-        let before = std::mem::replace(&mut node.images, Arc::new(full_names(images)));
-        let all = Arc::make_mut(&mut self.derived.locality.holders);
+        let before = std::mem::replace(&mut node.images, Arc::new(normalize_images(images)));
+        let all = Arc::make_mut(&mut self.derived.locality.nodes_by_image);
         for image in &*before {
             if let Some(holders) = all.get_mut(image) {
                 holders.remove(name);
@@ -124,46 +129,46 @@ impl State {
                 }
             }
         }
-        self.locate_images(name);
+        self.index_images(name);
         Ok(Vec::new())
     }
 
     /// Derives all of it anew.
-    pub(crate) fn locate(&mut self) {
+    pub(crate) fn reindex_locality(&mut self) {
         self.derived.locality = Locality::default();
         let runs: Vec<RunId> = self.runs.keys().copied().collect();
         for run in runs {
-            self.note_placed(run);
+            self.index_placement(run);
         }
         let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
         for node in nodes {
-            self.locate_images(&node);
+            self.index_images(&node);
         }
     }
 
-    fn locate_images(&mut self, name: &NodeName) {
+    fn index_images(&mut self, name: &NodeName) {
         let images = self.nodes.get(name).map(|node| Arc::clone(&node.images));
-        let all = Arc::make_mut(&mut self.derived.locality.holders);
+        let all = Arc::make_mut(&mut self.derived.locality.nodes_by_image);
         for image in images.iter().flat_map(|images| images.iter()) {
             all.entry(image.clone()).or_default().insert(name.clone());
         }
     }
 
-    pub(crate) fn note_placed(&mut self, run: RunId) {
+    pub(crate) fn index_placement(&mut self, run: RunId) {
         let Some(run) = self.runs.get(&run) else {
             return;
         };
-        let (Some(content), Some(attempt)) = (content(&run.spec), run.last_attempt()) else {
+        let (Some(cache_key), Some(attempt)) = (cache_key(&run.spec), run.last_attempt()) else {
             return;
         };
         let placed = (attempt.placed_us, run.id);
-        match self.derived.locality.placed_last.get_mut(content) {
+        match self.derived.locality.placed_last.get_mut(cache_key) {
             Some(last) => *last = placed.max(*last),
             None => {
                 self.derived
                     .locality
                     .placed_last
-                    .insert(content.into(), placed);
+                    .insert(cache_key.into(), placed);
             }
         }
     }
@@ -171,10 +176,10 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use super::full_name;
+    use super::normalize_image;
 
     #[test]
-    fn an_image_has_one_name_however_it_is_written() {
+    fn normalizes_equivalent_image_names() {
         let digest = format!("sha256:{}", "0".repeat(64));
         for (name, full) in [
             ("python", "python:latest"),
@@ -186,10 +191,10 @@ mod tests {
             ),
             ("registry:5000/team/train:2", "registry:5000/team/train:2"),
         ] {
-            assert_eq!(full_name(name), full);
+            assert_eq!(normalize_image(name), full);
             let (repository, _) = full.rsplit_once(':').unwrap();
             let pinned = format!("{name}@{digest}");
-            assert_eq!(full_name(&pinned), format!("{repository}@{digest}"));
+            assert_eq!(normalize_image(&pinned), format!("{repository}@{digest}"));
         }
     }
 }

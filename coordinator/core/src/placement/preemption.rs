@@ -5,8 +5,8 @@ use super::types::Preemption;
 use crate::nodes::fits_now;
 use crate::runs::{Run, RunPhase, StopReason};
 use crate::state::{Event, State};
-use coordinator_admission::quotas::Meter;
-use platform_spec::{CHECKPOINTS_LEVEL, MemberDemand, NodeName, RunId, TenantName};
+use coordinator_admission::quotas::QuotaDimension;
+use platform_spec::{CHECKPOINTS_LEVEL, NodeName, RankDemand, RunId, TenantName};
 use std::cmp::Ordering;
 
 impl State {
@@ -14,11 +14,11 @@ impl State {
         preemptions
             .iter()
             .flat_map(
-                |preemption| match self.why_preempt(preemption, self.time_us) {
+                |preemption| match self.validate_preemption(preemption, self.time_us) {
                     Ok(reason) => {
-                        if let Some(claimant) = self.runs.get_mut(&preemption.claimant) {
-                            claimant.has_claim = true;
-                            self.derived.claimants.insert(preemption.claimant);
+                        if let Some(preemptor) = self.runs.get_mut(&preemption.claimant) {
+                            preemptor.has_claim = true;
+                            self.derived.preemptors.insert(preemption.claimant);
                         }
                         self.stop_attempt(preemption.run, reason)
                     }
@@ -31,18 +31,22 @@ impl State {
             .collect()
     }
 
-    fn why_preempt(&self, preemption: &Preemption, now_us: u64) -> Result<StopReason, String> {
+    fn validate_preemption(
+        &self,
+        preemption: &Preemption,
+        now_us: u64,
+    ) -> Result<StopReason, String> {
         let find = |id| {
             self.runs
                 .get(&id)
                 .ok_or_else(|| format!("{id} does not exist"))
         };
-        let (victim, claimant) = (find(preemption.run)?, find(preemption.claimant)?);
-        if claimant.phase != RunPhase::Queued {
-            return Err(format!("{} does not wait", claimant.id));
+        let (victim, preemptor) = (find(preemption.run)?, find(preemption.claimant)?);
+        if preemptor.phase != RunPhase::Queued {
+            return Err(format!("{} does not wait", preemptor.id));
         }
-        if let Some(refusal) = self.stopped_by(&claimant.tenant, &claimant.spec) {
-            return Err(refusal.message);
+        if let Some(rejection) = self.budget_rejection(&preemptor.tenant, &preemptor.spec) {
+            return Err(rejection.message);
         }
         if victim.phase != RunPhase::Active
             || victim.last_attempt().map(|attempt| attempt.number) != Some(preemption.attempt)
@@ -60,45 +64,57 @@ impl State {
             ));
         }
         match &preemption.moves_to {
-            Some(node) => self.why_move(claimant, victim, node),
+            Some(node) => self.validate_move(preemptor, victim, node),
             None => self
-                .claim_on(claimant, victim)
-                .ok_or_else(|| format!("{} may not take from {}", claimant.id, victim.id)),
+                .preemption_reason(preemptor, victim)
+                .ok_or_else(|| format!("{} may not take from {}", preemptor.id, victim.id)),
         }
     }
 
-    fn why_move(&self, claimant: &Run, mover: &Run, to: &NodeName) -> Result<StopReason, String> {
-        if !self.may_move_for(claimant, mover) {
-            return Err(format!("{} may not be moved for {}", mover.id, claimant.id));
+    fn validate_move(
+        &self,
+        preemptor: &Run,
+        victim: &Run,
+        to: &NodeName,
+    ) -> Result<StopReason, String> {
+        if !self.may_move_for(preemptor, victim) {
+            return Err(format!(
+                "{} may not be moved for {}",
+                victim.id, preemptor.id
+            ));
         }
         let has_room = self.nodes.get(to).is_some_and(|node| {
             node.is_ready()
-                && mover.last_pool() == Some(&node.description.pool)
-                && fits_now(node, &self.policy.demand(&mover.spec)).is_ok()
+                && victim.last_pool() == Some(&node.description.pool)
+                && fits_now(node, &self.policy.demand(&victim.spec)).is_ok()
         });
         if !has_room {
-            return Err(format!("{to} has no room for {}", mover.id));
+            return Err(format!("{to} has no room for {}", victim.id));
         }
         Ok(StopReason::Moved {
-            claimant: claimant.id,
+            claimant: preemptor.id,
         })
     }
 
     /// Whether a live run may be moved to make room for a waiting one: in a pool that shares time, a run on one node that is
     /// smaller than a member of the other. So no two runs move each other in turn.
-    pub fn may_move_for(&self, claimant: &Run, mover: &Run) -> bool {
-        let (asks, holds) = (&claimant.spec, &mover.spec);
+    pub fn may_move_for(&self, preemptor: &Run, victim: &Run) -> bool {
+        let (preemptor_spec, victim_spec) = (&preemptor.spec, &victim.spec);
         let shares_time = |pool| self.shares_time_across_tenants(pool);
-        holds.nodes == 1
-            && holds.gpu_milli().saturating_mul(asks.nodes.into()) < asks.gpu_milli()
-            && mover.is_stoppable()
-            && self.may_time_slice(mover)
-            && holds.serving.is_none()
-            && !asks.never_preempts
-            && (claimant.tenant != mover.tenant || asks.priority >= holds.priority)
-            && asks.pool == holds.pool
-            && holds.pool.as_ref() == mover.last_pool()
-            && asks.pool.as_ref().is_some_and(shares_time)
+        victim_spec.nodes == 1
+            && victim_spec
+                .gpu_milli()
+                .saturating_mul(preemptor_spec.nodes.into())
+                < preemptor_spec.gpu_milli()
+            && victim.can_be_preempted()
+            && self.may_time_slice(victim)
+            && victim_spec.serving.is_none()
+            && !preemptor_spec.never_preempts
+            && (preemptor.tenant != victim.tenant
+                || preemptor_spec.priority >= victim_spec.priority)
+            && preemptor_spec.pool == victim_spec.pool
+            && victim_spec.pool.as_ref() == victim.last_pool()
+            && preemptor_spec.pool.as_ref().is_some_and(shares_time)
     }
 
     /// Time slices and moves only make the pool more efficient, which is not worth all of a run's work.
@@ -108,23 +124,23 @@ impl State {
 
     /// The run that another is stopped for, as long as it waits for that; `None`: that one leaves for
     /// nobody. Who has had devices since, and waits again, has no claim left.
-    pub fn waiting_claimant(&self, reason: &StopReason) -> Option<&Run> {
+    pub fn waiting_preemptor(&self, reason: &StopReason) -> Option<&Run> {
         self.runs
-            .get(&reason.claimant()?)
-            .filter(|claimant| claimant.phase == RunPhase::Queued && claimant.has_claim)
+            .get(&reason.preemptor()?)
+            .filter(|preemptor| preemptor.phase == RunPhase::Queued && preemptor.has_claim)
     }
 
     /// Whether a run is on its way out for nobody that waits: cancelled, evicted, or stopped for one that has been cancelled
     /// since.
-    pub fn leaves_for_nobody(&self, run: &Run) -> bool {
+    pub fn is_stopping_without_preemptor(&self, run: &Run) -> bool {
         run.stop_reason()
-            .is_some_and(|reason| self.waiting_claimant(reason).is_none())
+            .is_some_and(|reason| self.waiting_preemptor(reason).is_none())
     }
 
     /// Whether anybody is stopping for this run.
-    pub fn is_awaiting_others(&self, run: RunId) -> bool {
+    pub fn has_stopping_victims(&self, run: RunId) -> bool {
         self.stopping_runs()
-            .any(|other| other.stop_reason().and_then(StopReason::claimant) == Some(run))
+            .any(|other| other.stop_reason().and_then(StopReason::preemptor) == Some(run))
     }
 
     /// Until when a run may not be preempted; 0 when nothing of it is alive.
@@ -138,66 +154,68 @@ impl State {
     /// a higher priority, or where the pool takes those first that have had the least, a level before the
     /// other's. From another tenant: a guarantee that it borrows, or more than its part of what is lent; in such a pool
     /// levels decide about what is lent before parts do.
-    pub fn claim_on(&self, claimant: &Run, victim: &Run) -> Option<StopReason> {
-        self.ways(&claimant.spec).iter().find_map(|way| {
-            let now_us = self.time_us;
-            self.claim_beside((claimant, way), victim, now_us, |_, _| 0, |_, _| 0)
-        })
+    pub fn preemption_reason(&self, preemptor: &Run, victim: &Run) -> Option<StopReason> {
+        self.demand_variants(&preemptor.spec)
+            .iter()
+            .find_map(|demand| {
+                let now_us = self.time_us;
+                self.preemption_reason_with((preemptor, demand), victim, now_us, |_, _| 0, |_, _| 0)
+            })
     }
 
-    /// [`Self::claim_on`] at `now_us` for a run that is tried like this, when so much of each tenant is to be
+    /// [`Self::preemption_reason`] at `now_us` for a run that is tried like this, when so much of each tenant is to be
     /// given back besides, and so much is claimed by it already.
-    pub fn claim_beside(
+    pub fn preemption_reason_with(
         &self,
-        (claimant, demand): (&Run, &MemberDemand),
+        (preemptor, demand): (&Run, &RankDemand),
         victim: &Run,
         now_us: u64,
-        given_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
-        claimed_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
+        freed_milli: impl Fn(QuotaDimension<'_>, &TenantName) -> u64,
+        reserved_milli: impl Fn(QuotaDimension<'_>, &TenantName) -> u64,
     ) -> Option<StopReason> {
-        if !victim.is_stoppable() || claimant.spec.pool.as_ref() != victim.last_pool() {
+        if !victim.can_be_preempted() || preemptor.spec.pool.as_ref() != victim.last_pool() {
             return None;
         }
-        let id = claimant.id;
-        if claimant.tenant == victim.tenant {
-            if claimant.spec.never_preempts {
+        let id = preemptor.id;
+        if preemptor.tenant == victim.tenant {
+            if preemptor.spec.never_preempts {
                 return None;
             }
-            if claimant.spec.priority > victim.spec.priority {
+            if preemptor.spec.priority > victim.spec.priority {
                 return Some(StopReason::Preempted { claimant: id });
             }
-            let goes_before = claimant.spec.priority == victim.spec.priority
+            let has_precedence = preemptor.spec.priority == victim.spec.priority
                 && self.may_time_slice(victim)
-                && self.compare_levels(claimant, victim, now_us) == Some(Ordering::Less);
-            return goes_before.then_some(StopReason::TimeSlice { claimant: id });
+                && self.compare_levels(preemptor, victim, now_us) == Some(Ordering::Less);
+            return has_precedence.then_some(StopReason::TimeSlice { claimant: id });
         }
         let holds_model = demand.only_model.as_deref().is_some_and(|model| {
             let attempt = victim.last_attempt();
             attempt.is_some_and(|attempt| attempt.live_grants().any(|grant| grant.model == model))
         });
         let borrower = (&victim.tenant, holds_model);
-        if self.reclaims_as(claimant, demand, borrower, &given_milli, &claimed_milli) {
+        if self.can_reclaim_with(preemptor, demand, borrower, &freed_milli, &reserved_milli) {
             return Some(StopReason::Reclaimed { claimant: id });
         }
-        if !claimant.spec.preemptible {
+        if !preemptor.spec.preemptible {
             return None;
         }
-        let spare = self.spare_for(claimant, demand, borrower, &given_milli, &claimed_milli);
+        let spare = self.spare_for(preemptor, demand, borrower, &freed_milli, &reserved_milli);
         let levels = self
             .shares_time_across_tenants(victim.last_pool()?)
-            .then(|| self.compare_levels(claimant, victim, now_us))
+            .then(|| self.compare_levels(preemptor, victim, now_us))
             .flatten();
-        let (most_milli, reason) = match levels.unwrap_or(Ordering::Equal) {
+        let (max_milli, reason) = match levels.unwrap_or(Ordering::Equal) {
             Ordering::Less if self.may_time_slice(victim) => {
                 (spare.borrowed_milli, StopReason::TimeSlice { claimant: id })
             }
             Ordering::Less | Ordering::Equal => (
-                spare.above_part_milli,
+                spare.above_share_milli,
                 StopReason::FairShare { claimant: id },
             ),
             // It would be taken back at once, by its level.
             Ordering::Greater => return None,
         };
-        (victim.held_milli() <= most_milli?).then_some(reason)
+        (victim.held_milli() <= max_milli?).then_some(reason)
     }
 }

@@ -1,15 +1,15 @@
 //! Granting and releasing devices. The only place where shares are given out or come back.
 
-use super::types::{MemberPlacement, Placement};
+use super::types::{Placement, RankPlacement};
 use crate::costs;
 use crate::nodes::fits_now;
 use crate::quotas::by_model;
-use crate::runs::{Attempt, DeviceGrant, EndKind, Member, MemberEnd, RunPhase, StopReason};
-use crate::state::{Event, State, note_stoppable};
+use crate::runs::{Attempt, DeviceGrant, EndKind, Rank, RankEnd, RunPhase, StopReason};
+use crate::state::{Event, State, index_preemptible};
 use coordinator_admission::discount_percent;
 use core::net::IpAddr;
 use platform_spec::{
-    Epoch, Exception, Grant, MemberDemand, MemberKey, MemberPhase, OutboxBody, PoolName, RunId,
+    Epoch, Exception, Grant, OutboxBody, PoolName, RankDemand, RankKey, RankPhase, RunId,
     TenantName, WorkloadSpec,
 };
 use std::collections::BTreeSet;
@@ -66,11 +66,11 @@ impl State {
                 spec.nodes
             ));
         }
-        let asked = spec.gpu_milli();
-        if let Some(refusal) = self.stopped_by(&tenant, &spec) {
-            return Err(refusal.message);
+        let requested_milli = spec.gpu_milli();
+        if let Some(rejection) = self.budget_rejection(&tenant, &spec) {
+            return Err(rejection.message);
         }
-        let borrowed_milli = self.check_quota(&tenant, &pool, &spec, asked)?;
+        let borrowed_milli = self.check_quota(&tenant, &pool, &spec, requested_milli)?;
         let demand = self.policy.demand(&spec);
         let discount = discount_percent(&self.policy, &self.tenants, &tenant, &spec);
         let distinct: BTreeSet<_> = placement
@@ -83,15 +83,15 @@ impl State {
         }
         let mut members = Vec::with_capacity(placement.members.len());
         for member in &placement.members {
-            members.push(self.check_member(&demand, discount, &pool, member)?);
+            members.push(self.validate_rank(&demand, discount, &pool, member)?);
         }
-        let memory_mib = members.iter().map(Member::gpu_memory_mib).sum();
-        if let Some(reason) = self.over_memory_sum(&spec, memory_mib, |_| 0) {
+        let memory_mib = members.iter().map(Rank::gpu_memory_mib).sum();
+        if let Some(reason) = self.exceeded_memory_cap(&spec, memory_mib, |_| 0) {
             return Err(reason);
         }
-        let borrowed_milli = if self.tenants.is_metered_by_model(&pool) {
+        let borrowed_milli = if self.tenants.has_model_quotas(&pool) {
             let grants = by_model(members.iter().flat_map(|member| &member.devices));
-            borrowed_milli.max(self.check_models(&tenant, &pool, &spec, &grants)?)
+            borrowed_milli.max(self.check_model_quotas(&tenant, &pool, &spec, &grants)?)
         } else {
             borrowed_milli
         };
@@ -100,7 +100,7 @@ impl State {
         self.next_epoch += 1;
         for (rank, member) in (0_u32..).zip(&members) {
             self.grant(
-                MemberKey {
+                RankKey {
                     run: placement.run,
                     attempt: number,
                     member: rank,
@@ -108,12 +108,12 @@ impl State {
                 member,
             );
         }
-        self.settle_recent(&tenant, &pool);
-        self.count_use(&tenant, &pool, asked, true);
+        self.update_recent_use(&tenant, &pool);
+        self.count_use(&tenant, &pool, requested_milli, true);
         let grants = members.iter().flat_map(|member| &member.devices);
         self.count_models(&tenant, &pool, grants, true);
-        let rate = members.iter().map(Member::charge_rate).sum();
-        self.count_charge(&tenant, &spec, self.time_us, 0, rate);
+        let rate = members.iter().map(Rank::charge_rate).sum();
+        self.update_charge_rate(&tenant, &spec, self.time_us, 0, rate);
         self.count_memory(&spec, memory_mib, true);
         self.dequeue(placement.run);
         let time_us = self.time_us;
@@ -141,9 +141,9 @@ impl State {
             stalled_since_us: None,
             gang_addresses,
         });
-        note_stoppable(&mut self.derived.stoppable, run, true);
+        index_preemptible(&mut self.derived.preemptible, run, true);
         self.derived.active.insert(placement.run);
-        self.note_placed(placement.run);
+        self.index_placement(placement.run);
         Ok(())
     }
 
@@ -153,15 +153,15 @@ impl State {
         &self,
         tenant: &TenantName,
         spec: &WorkloadSpec,
-        members: &[Member],
+        members: &[Rank],
     ) -> Vec<IpAddr> {
         let tenant = self.tenants.get(tenant);
-        let shares =
+        let uses_host_network =
             tenant.is_some_and(|tenant| tenant.exceptions.contains_key(&Exception::HostNetwork));
-        if members.len() < 2 || spec.image.is_none() || shares {
+        if members.len() < 2 || spec.image.is_none() || uses_host_network {
             return Vec::new();
         }
-        let address = |member: &Member| self.nodes.get(&member.node)?.description.gang_address;
+        let address = |member: &Rank| self.nodes.get(&member.node)?.description.gang_address;
         let addresses: Option<Vec<_>> = members.iter().map(address).collect();
         // Two nodes on one machine are for trying things out, and would be in each other's way.
         addresses
@@ -180,13 +180,13 @@ impl State {
         spec.pools().find(|pool| **pool == node.description.pool)
     }
 
-    fn check_member(
+    fn validate_rank(
         &self,
-        demand: &MemberDemand,
+        demand: &RankDemand,
         discount_percent: u32,
         pool: &PoolName,
-        placement: &MemberPlacement,
-    ) -> Result<Member, String> {
+        placement: &RankPlacement,
+    ) -> Result<Rank, String> {
         let name = &placement.node;
         let node = self
             .nodes
@@ -196,7 +196,7 @@ impl State {
             return Err(format!("node {name} does not take runs of pool {pool}"));
         }
         fits_now(node, demand)
-            .map_err(|shortfall| format!("node {name}: {}", shortfall.words()))?;
+            .map_err(|shortfall| format!("node {name}: {}", shortfall.description()))?;
         let named: BTreeSet<_> = placement.devices.iter().collect();
         if named.len() != placement.devices.len() || named.len() != demand.devices as usize {
             return Err(format!(
@@ -218,8 +218,8 @@ impl State {
             if !demand.accepts(&device.model) {
                 return Err(format!("device {id} is a {}", device.model));
             }
-            let given_out_mib = demand.memory_given_out(device.memory_mib);
-            if !node.devices[position].fits(grant, given_out_mib) {
+            let allocatable_mib = demand.allocatable_memory(device.memory_mib);
+            if !node.devices[position].fits(grant, allocatable_mib) {
                 return Err(format!("device {id} of node {name} is taken"));
             }
             devices.push(DeviceGrant {
@@ -235,12 +235,12 @@ impl State {
                 later_prices: Vec::new(),
             });
         }
-        Ok(Member {
+        Ok(Rank {
             node: name.clone(),
             devices,
             cpu_milli: demand.cpu_milli,
             memory_mib: demand.memory_mib,
-            phase: MemberPhase::Assigned,
+            phase: RankPhase::Assigned,
             detail: None,
             enforcement: None,
             end: None,
@@ -251,7 +251,7 @@ impl State {
         })
     }
 
-    fn grant(&mut self, key: MemberKey, member: &Member) {
+    fn grant(&mut self, key: RankKey, member: &Rank) {
         let Some(node) = self.nodes.get_mut(&member.node) else {
             return;
         };
@@ -274,13 +274,13 @@ impl State {
                 );
             }
         }
-        self.note_grants(&member.node);
+        self.reindex_grants(&member.node);
     }
 
     /// Ends one member and gives its share back, with its ledger rows. A member that has ended
     /// already is left as it is, so a repeated report changes nothing. It is charged until `ended_us`, which is
     /// earlier than now where its end became known later than it happened.
-    pub(crate) fn release(&mut self, key: MemberKey, end: MemberEnd, ended_us: u64) -> Vec<Event> {
+    pub(crate) fn release(&mut self, key: RankKey, end: RankEnd, ended_us: u64) -> Vec<Event> {
         let time_us = self.time_us;
         let Some(run) = self.runs.get_mut(&key.run) else {
             return Vec::new();
@@ -296,10 +296,10 @@ impl State {
         let Some(member) = attempt.members.get_mut(key.member as usize) else {
             return Vec::new();
         };
-        if member.phase == MemberPhase::Ended {
+        if member.phase == RankPhase::Ended {
             return Vec::new();
         }
-        member.phase = MemberPhase::Ended;
+        member.phase = RankPhase::Ended;
         member.detail = None;
         member.endpoint = None;
         let failed = !end.kind.is_success();
@@ -307,7 +307,7 @@ impl State {
         let ended_us = ended_us.min(time_us).max(attempt.placed_us);
         member.released_us = Some(ended_us);
         member.known_us = (ended_us < time_us).then_some(time_us);
-        let over = attempt.is_over();
+        let all_ended = attempt.is_ended();
         let was_stopping = attempt.stopping.is_some();
         let run = &*run;
         let Some(attempt) = run.last_attempt() else {
@@ -317,7 +317,7 @@ impl State {
         let node_name = member.node.clone();
         let pool = run.pool_of(attempt).cloned();
         let grants = match &pool {
-            Some(pool) if self.tenants.is_metered_by_model(pool) => member.devices.clone(),
+            Some(pool) if self.tenants.has_model_quotas(pool) => member.devices.clone(),
             _ => Vec::new(),
         };
         let rows = costs::ledger_rows(run, attempt, key.member, member, ended_us);
@@ -337,9 +337,9 @@ impl State {
                 grants.remove(key);
             }
         }
-        self.note_grants(&node_name);
+        self.reindex_grants(&node_name);
         if let Some(pool) = &pool {
-            self.settle_recent(&tenant, pool);
+            self.update_recent_use(&tenant, pool);
             self.count_use(&tenant, pool, held, false);
             self.count_models(&tenant, pool, &grants, false);
             if was_stopping {
@@ -347,9 +347,9 @@ impl State {
                 self.count_models_stopping(&tenant, pool, &grants, false);
             }
         }
-        self.count_charge(&tenant, &spec, time_us, rate, 0);
+        self.update_charge_rate(&tenant, &spec, time_us, rate, 0);
         if ended_us < time_us {
-            self.take_back(key, ended_us, time_us);
+            self.refund_budgets(key, ended_us, time_us);
         }
         self.count_memory(&spec, memory_mib, false);
         self.count_element_cost(key.run, &rows);
@@ -360,8 +360,8 @@ impl State {
             key,
             node: node_name,
         }];
-        if over {
-            events.extend(self.settle_attempt(key.run));
+        if all_ended {
+            events.extend(self.finish_attempt(key.run));
         } else if gang && failed {
             events.extend(self.stop_attempt(key.run, StopReason::MemberFailed));
         }
@@ -369,7 +369,7 @@ impl State {
     }
 
     /// Whether `epoch` is the one that may write for this member: that of the run's last attempt.
-    pub fn is_current(&self, key: MemberKey, epoch: Epoch) -> bool {
+    pub fn is_current(&self, key: RankKey, epoch: Epoch) -> bool {
         self.current_epoch(key.run)
             .is_some_and(|(number, current)| number == key.attempt && current == epoch)
     }
@@ -384,7 +384,7 @@ impl State {
     ///   moment is refused.
     /// - Once there is a later attempt, what that one says of the run stands: where the run is, its parameters, tags and
     ///   files.
-    pub fn recording_right(&self, key: MemberKey, epoch: Epoch) -> Option<RecordingRight> {
+    pub fn recording_right(&self, key: RankKey, epoch: Epoch) -> Option<RecordingRight> {
         let run = self.runs.get(&key.run)?;
         let attempt = run.attempt(key.attempt)?;
         let member = attempt.members.get(key.member as usize)?;

@@ -11,12 +11,12 @@ pub struct Placement {
     /// Number that the attempt will have; refused when another attempt came between.
     pub attempt: u32,
     /// One for each member, by rank.
-    pub members: Vec<MemberPlacement>,
+    pub members: Vec<RankPlacement>,
 }
 
 /// Where one member goes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MemberPlacement {
+pub struct RankPlacement {
     /// Node.
     pub node: NodeName,
     /// Devices.

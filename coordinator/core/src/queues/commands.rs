@@ -1,13 +1,13 @@
 //! The command that fires due timers.
 
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 
 /// Time has passed: what was due takes effect, and runs end whose start deadline has passed.
 pub(crate) struct Tick;
 
-impl Applied for Tick {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        Ok(state.pass_time())
+impl CommandHandler for Tick {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        Ok(state.expire_start_deadlines())
     }
 
     fn subject(&self, events: &[Event]) -> String {

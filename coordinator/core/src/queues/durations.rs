@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 /// Ended runs that the median is taken over.
 const RECENT_RUNS: usize = 16;
 /// Ended runs without which there is no prediction.
-const FEWEST_RUNS: usize = 3;
+const MIN_RUNS: usize = 3;
 
 /// Durations of the latest ended runs of a group, in whatever unit the caller counts.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -15,16 +15,16 @@ pub struct RecentDurations(VecDeque<u64>);
 
 impl RecentDurations {
     /// A run of the group has ended.
-    pub fn add(&mut self, took: u64) {
+    pub fn add(&mut self, duration: u64) {
         if self.0.len() >= RECENT_RUNS {
             self.0.pop_front();
         }
-        self.0.push_back(took);
+        self.0.push_back(duration);
     }
 
     /// Their median; absent while there are too few to say anything.
     pub fn median(&self) -> Option<u64> {
-        if self.0.len() < FEWEST_RUNS {
+        if self.0.len() < MIN_RUNS {
             return None;
         }
         let mut sorted: Vec<u64> = self.0.iter().copied().collect();
@@ -38,10 +38,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_predicted_by_the_median_of_its_recent_runs() {
+    fn predicts_median_of_recent_runs() {
         let mut recent = RecentDurations::default();
-        for took in [10, 1_000] {
-            recent.add(took);
+        for duration in [10, 1_000] {
+            recent.add(duration);
         }
         assert_eq!(recent.median(), None);
         recent.add(30);

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Groups kept at most: a few for each of some hundred users, and under a mebibyte in a snapshot.
-const MOST_GROUPS: usize = 2_048;
+const MAX_GROUPS: usize = 2_048;
 
 /// Runs that are taken to be alike.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Group {
+struct RunGroup {
     user: UserName,
     /// Model, else name; absent: all of the user's.
     called: Option<String>,
@@ -25,7 +25,7 @@ struct Group {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Recent {
+struct GroupHistory {
     /// Grows with every end; says which group has been silent longest.
     turn: u64,
     took_ms: RecentDurations,
@@ -33,26 +33,29 @@ struct Recent {
 
 /// What ended runs took.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-#[serde(from = "Vec<(Group, Recent)>", into = "Vec<(Group, Recent)>")]
+#[serde(
+    from = "Vec<(RunGroup, GroupHistory)>",
+    into = "Vec<(RunGroup, GroupHistory)>"
+)]
 pub struct RunHistory {
-    groups: BTreeMap<Group, Recent>,
-    by_turn: BTreeSet<(u64, Group)>,
+    groups: BTreeMap<RunGroup, GroupHistory>,
+    by_turn: BTreeSet<(u64, RunGroup)>,
 }
 
-impl From<Vec<(Group, Recent)>> for RunHistory {
-    fn from(groups: Vec<(Group, Recent)>) -> Self {
-        let by_turn = groups
+impl From<Vec<(RunGroup, GroupHistory)>> for RunHistory {
+    fn from(groups: Vec<(RunGroup, GroupHistory)>) -> Self {
+        let lru = groups
             .iter()
             .map(|(group, recent)| (recent.turn, group.clone()))
             .collect();
         Self {
             groups: groups.into_iter().collect(),
-            by_turn,
+            by_turn: lru,
         }
     }
 }
 
-impl From<RunHistory> for Vec<(Group, Recent)> {
+impl From<RunHistory> for Vec<(RunGroup, GroupHistory)> {
     fn from(history: RunHistory) -> Self {
         history.groups.into_iter().collect()
     }
@@ -78,12 +81,12 @@ impl RunHistory {
 
     /// Takes note of a run that has ended while it held devices. One that failed says nothing of how
     /// long the next takes, unless it ran out of time.
-    pub(crate) fn note(&mut self, run: &Run, outcome: &RunOutcome) {
-        let out_of_time = run
+    pub(crate) fn record(&mut self, run: &Run, outcome: &RunOutcome) {
+        let timed_out = run
             .last_attempt()
             .and_then(|attempt| attempt.end.as_ref())
             .is_some_and(|end| end.kind == EndKind::TimeLimit);
-        if *outcome == RunOutcome::Failed && !out_of_time {
+        if *outcome == RunOutcome::Failed && !timed_out {
             return;
         }
         let took_ms = run.held_us() / 1000;
@@ -92,28 +95,31 @@ impl RunHistory {
         }
     }
 
-    fn add(&mut self, group: Group, took_ms: u64) {
+    fn add(&mut self, group: RunGroup, took_ms: u64) {
         let turn = self.by_turn.last().map_or(0, |(last, _)| last + 1);
-        let recent = self.groups.entry(group.clone()).or_insert_with(|| Recent {
-            turn,
-            took_ms: RecentDurations::default(),
-        });
+        let recent = self
+            .groups
+            .entry(group.clone())
+            .or_insert_with(|| GroupHistory {
+                turn,
+                took_ms: RecentDurations::default(),
+            });
         self.by_turn.remove(&(recent.turn, group.clone()));
         recent.turn = turn;
         recent.took_ms.add(took_ms);
         self.by_turn.insert((turn, group));
-        while self.groups.len() > MOST_GROUPS
-            && let Some((_, silent)) = self.by_turn.pop_first()
+        while self.groups.len() > MAX_GROUPS
+            && let Some((_, oldest)) = self.by_turn.pop_first()
         {
-            self.groups.remove(&silent);
+            self.groups.remove(&oldest);
         }
     }
 }
 
 /// The groups of a run, narrowest first.
-fn groups(user: &UserName, spec: &WorkloadSpec) -> [Group; 3] {
+fn groups(user: &UserName, spec: &WorkloadSpec) -> [RunGroup; 3] {
     let called = spec.model.as_ref().unwrap_or(&spec.name);
-    let group = |called: Option<&String>, gpu_milli| Group {
+    let group = |called: Option<&String>, gpu_milli| RunGroup {
         user: user.clone(),
         called: called.cloned(),
         gpu_milli,
@@ -148,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_narrowest_group_that_is_known_foretells() {
+    fn predicts_from_narrowest_group_with_enough_samples() {
         let mut history = RunHistory::default();
         assert_eq!(history.predict_ms(&ana(), &named("eval")), None);
         for _ in 0..3 {
@@ -179,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_limit_bounds_what_is_foretold_and_stands_in_for_it() {
+    fn time_limit_is_cap_and_fallback_for_prediction() {
         let mut history = RunHistory::default();
         let limited = |time_limit_ms| WorkloadSpec {
             time_limit_ms: Some(time_limit_ms),
@@ -194,16 +200,16 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_been_silent_longest_is_forgotten_and_the_rest_is_read_back_as_it_was() {
+    fn evicts_least_recent_group_and_round_trips() {
         let mut history = RunHistory::default();
         for _ in 0..3 {
             learn(&mut history, &ana(), &named("first"), 1);
         }
-        for number in 0..2 * MOST_GROUPS {
+        for number in 0..2 * MAX_GROUPS {
             learn(&mut history, &ana(), &named(&format!("run-{number}")), 7);
         }
-        assert_eq!(history.groups.len(), MOST_GROUPS);
-        assert_eq!(history.by_turn.len(), MOST_GROUPS);
+        assert_eq!(history.groups.len(), MAX_GROUPS);
+        assert_eq!(history.by_turn.len(), MAX_GROUPS);
         assert_eq!(
             history.predict_ms(&ana(), &named("first")),
             Some(7),

@@ -6,16 +6,16 @@
 //!
 //! Derived from the runs and not stored: [`crate::state::State::reindex`] makes it anew.
 
-use super::types::QueuePlace;
+use super::types::QueuePosition;
 use crate::runs::Run;
-use platform_spec::{MemberDemand, PoolName, RunId, TenantName};
+use platform_spec::{PoolName, RankDemand, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where a waiting run is filed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Filed {
+pub struct QueueEntry {
     /// Its place among its tenant's.
-    pub place: QueuePlace,
+    pub position: QueuePosition,
     /// When it will have waited as long as its pool lets a run wait behind others, if nothing happens
     /// to it until then.
     pub due_us: Option<u64>,
@@ -25,7 +25,7 @@ pub struct Filed {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shape {
     /// What each member asks, without what the policy's caps have to say.
-    pub demand: MemberDemand,
+    pub demand: RankDemand,
     /// Members.
     pub nodes: u32,
     /// Whether it may borrow.
@@ -52,30 +52,30 @@ impl Shape {
 }
 
 /// One tenant's waiting runs in a pool.
-pub type Lines = BTreeMap<Shape, BTreeSet<QueuePlace>>;
+pub type ShapeQueues = BTreeMap<Shape, BTreeSet<QueuePosition>>;
 
 /// The lines of each pool, by tenant.
-type LinesByPool = BTreeMap<PoolName, BTreeMap<TenantName, Lines>>;
+type QueuesByPool = BTreeMap<PoolName, BTreeMap<TenantName, ShapeQueues>>;
 
 /// Every waiting run.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Queues {
     /// By how many pools the runs name before that one: 0 is the first choice.
-    choices: BTreeMap<usize, LinesByPool>,
+    choices: BTreeMap<usize, QueuesByPool>,
     /// Where each stands, by its choice.
-    filed: BTreeMap<(RunId, usize), Filed>,
+    entries: BTreeMap<(RunId, usize), QueueEntry>,
     /// Who is due when.
     due: BTreeSet<(u64, RunId)>,
 }
 
 impl Queues {
     /// Files a run in each of its pools, where `file` says for that pool.
-    pub(crate) fn insert(&mut self, run: &Run, file: impl Fn(&PoolName) -> Filed) {
+    pub(crate) fn insert(&mut self, run: &Run, entry_for: impl Fn(&PoolName) -> QueueEntry) {
         self.remove(run);
         for (choice, pool) in run.spec.pools().enumerate() {
-            let filed = file(pool);
-            self.filed.insert((run.id, choice), filed);
-            if let Some(due_us) = filed.due_us {
+            let entry = entry_for(pool);
+            self.entries.insert((run.id, choice), entry);
+            if let Some(due_us) = entry.due_us {
                 self.due.insert((due_us, run.id));
             }
             self.choices
@@ -87,21 +87,21 @@ impl Queues {
                 .or_default()
                 .entry(Shape::of(run))
                 .or_default()
-                .insert(filed.place);
+                .insert(entry.position);
         }
     }
 
     /// Takes a run out of the lines of all its pools.
     pub(crate) fn remove(&mut self, run: &Run) {
         for (choice, pool) in run.spec.pools().enumerate() {
-            let Some(filed) = self.filed.remove(&(run.id, choice)) else {
+            let Some(entry) = self.entries.remove(&(run.id, choice)) else {
                 return;
             };
-            if let Some(due_us) = filed.due_us {
+            if let Some(due_us) = entry.due_us {
                 self.due.remove(&(due_us, run.id));
             }
             if let Some(pools) = self.choices.get_mut(&choice) {
-                take_out(pools, pool, run, filed.place);
+                remove_from_pool(pools, pool, run, entry.position);
                 if pools.is_empty() {
                     self.choices.remove(&choice);
                 }
@@ -111,12 +111,12 @@ impl Queues {
 
     /// Whether this run waits here.
     pub fn contains(&self, run: &Run) -> bool {
-        self.filed.contains_key(&(run.id, 0))
+        self.entries.contains_key(&(run.id, 0))
     }
 
     /// The place of a run that waits, in its first pool.
-    pub fn place(&self, run: RunId) -> Option<QueuePlace> {
-        self.filed.get(&(run, 0)).map(|filed| filed.place)
+    pub fn position(&self, run: RunId) -> Option<QueuePosition> {
+        self.entries.get(&(run, 0)).map(|entry| entry.position)
     }
 
     /// The first run that is due by now to be filed anew.
@@ -126,7 +126,7 @@ impl Queues {
     }
 
     /// Pools that anything which waits names first, with each tenant's lines.
-    pub fn pools(&self) -> impl Iterator<Item = (&PoolName, &BTreeMap<TenantName, Lines>)> {
+    pub fn pools(&self) -> impl Iterator<Item = (&PoolName, &BTreeMap<TenantName, ShapeQueues>)> {
         self.choices.get(&0).into_iter().flatten()
     }
 
@@ -134,7 +134,7 @@ impl Queues {
     /// tenant's lines.
     pub fn fallbacks(
         &self,
-    ) -> impl Iterator<Item = (usize, &PoolName, &BTreeMap<TenantName, Lines>)> {
+    ) -> impl Iterator<Item = (usize, &PoolName, &BTreeMap<TenantName, ShapeQueues>)> {
         self.choices.range(1..).flat_map(|(choice, pools)| {
             let pools = pools.iter();
             pools.map(|(pool, tenants)| (*choice, pool, tenants))
@@ -143,22 +143,22 @@ impl Queues {
 
     /// A run that waits and its equals behind it in its first pool, in order; nothing if it does not
     /// wait.
-    pub fn line_from(&self, run: &Run) -> impl Iterator<Item = RunId> {
-        self.first_lines(run)
-            .and_then(|lines| lines.get(&Shape::of(run)))
-            .zip(self.place(run.id))
+    pub fn same_shape_from(&self, run: &Run) -> impl Iterator<Item = RunId> {
+        self.first_pool_queues(run)
+            .and_then(|queues| queues.get(&Shape::of(run)))
+            .zip(self.position(run.id))
             .into_iter()
-            .flat_map(|(line, place)| line.range(place..))
-            .map(|place| place.run())
+            .flat_map(|(queue, position)| queue.range(position..))
+            .map(|position| position.run())
     }
 
-    fn lines(&self, pool: &PoolName, tenant: &TenantName) -> Option<&Lines> {
+    fn queues(&self, pool: &PoolName, tenant: &TenantName) -> Option<&ShapeQueues> {
         self.choices.get(&0)?.get(pool)?.get(tenant)
     }
 
     /// The lines of its tenant in its first pool.
-    fn first_lines(&self, run: &Run) -> Option<&Lines> {
-        self.lines(run.spec.pool.as_ref()?, &run.tenant)
+    fn first_pool_queues(&self, run: &Run) -> Option<&ShapeQueues> {
+        self.queues(run.spec.pool.as_ref()?, &run.tenant)
     }
 
     /// How many runs wait that name a pool first.
@@ -175,11 +175,11 @@ impl Queues {
 
     /// The first of a tenant's waiting runs that name a pool first.
     pub fn first_of(&self, pool: &PoolName, tenant: &TenantName) -> Option<RunId> {
-        self.lines(pool, tenant)?
+        self.queues(pool, tenant)?
             .values()
-            .filter_map(|line| line.first())
+            .filter_map(|queue| queue.first())
             .min()
-            .map(|place| place.run())
+            .map(|position| position.run())
     }
 
     /// Every run that may start in a pool, in no order that matters.
@@ -190,55 +190,55 @@ impl Queues {
             .flat_map(BTreeMap::values)
             .flat_map(BTreeMap::values)
             .flatten()
-            .map(|place| place.run())
+            .map(|position| position.run())
             .collect()
     }
 
     /// A tenant's waiting runs that name a pool first, first to be looked at first.
     pub fn of_tenant(&self, pool: &PoolName, tenant: &TenantName) -> Vec<RunId> {
-        let mut places: Vec<QueuePlace> = self
-            .lines(pool, tenant)
+        let mut positions: Vec<QueuePosition> = self
+            .queues(pool, tenant)
             .into_iter()
             .flat_map(BTreeMap::values)
             .flatten()
             .copied()
             .collect();
-        places.sort_unstable();
-        places.into_iter().map(QueuePlace::run).collect()
+        positions.sort_unstable();
+        positions.into_iter().map(QueuePosition::run).collect()
     }
 
     /// Runs of its tenant ahead of this one in its first pool; `None` when it does not wait.
     pub fn ahead(&self, run: &Run) -> Option<u64> {
-        let place = self.place(run.id)?;
-        Some(self.ahead_of(run.spec.pool.as_ref()?, &run.tenant, place))
+        let position = self.position(run.id)?;
+        Some(self.ahead_of(run.spec.pool.as_ref()?, &run.tenant, position))
     }
 
     /// Runs of a tenant that name a pool first and wait there ahead of this place.
-    pub fn ahead_of(&self, pool: &PoolName, tenant: &TenantName, place: QueuePlace) -> u64 {
-        self.lines(pool, tenant)
+    pub fn ahead_of(&self, pool: &PoolName, tenant: &TenantName, position: QueuePosition) -> u64 {
+        self.queues(pool, tenant)
             .into_iter()
             .flat_map(BTreeMap::values)
-            .map(|line| line.range(..place).count() as u64)
+            .map(|queue| queue.range(..position).count() as u64)
             .sum()
     }
 }
 
 /// Takes a run out of its line in a pool, and what is empty then out of what it is in.
-fn take_out(pools: &mut LinesByPool, pool: &PoolName, run: &Run, place: QueuePlace) {
+fn remove_from_pool(pools: &mut QueuesByPool, pool: &PoolName, run: &Run, position: QueuePosition) {
     let Some(tenants) = pools.get_mut(pool) else {
         return;
     };
-    let Some(lines) = tenants.get_mut(&run.tenant) else {
+    let Some(queues) = tenants.get_mut(&run.tenant) else {
         return;
     };
     let shape = Shape::of(run);
-    if let Some(line) = lines.get_mut(&shape) {
-        line.remove(&place);
-        if line.is_empty() {
-            lines.remove(&shape);
+    if let Some(queue) = queues.get_mut(&shape) {
+        queue.remove(&position);
+        if queue.is_empty() {
+            queues.remove(&shape);
         }
     }
-    if lines.is_empty() {
+    if queues.is_empty() {
         tenants.remove(&run.tenant);
     }
     if tenants.is_empty() {
@@ -257,7 +257,7 @@ impl Timers {
     pub(super) fn next_us(&self) -> Option<u64> {
         [&self.held, &self.start_by]
             .into_iter()
-            .filter_map(|moments| moments.first())
+            .filter_map(|timers| timers.first())
             .map(|(at_us, _)| *at_us)
             .min()
     }

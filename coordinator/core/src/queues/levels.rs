@@ -3,7 +3,7 @@
 //! A geometric scale needs no estimate of durations and serves heavy tails well; few levels keep
 //! runs of a level from displacing each other in turn (Gu et al., Tiresias, NSDI 2019).
 
-use super::age_bound::{AgeBound, Waited};
+use super::age_bound::{AgeBound, WaitTime};
 use crate::runs::Run;
 
 /// The level before all others: that of runs which have waited for their pool's age bound.
@@ -17,39 +17,39 @@ pub const LAST_LEVEL: u32 = 7;
 const SECOND_LEVEL: u128 = 3_200 * 1_000 * 1_000_000;
 
 /// Where a level from the second on begins: at four times the one before.
-fn beginning(level: u32) -> u128 {
+fn level_threshold(level: u32) -> u128 {
     SECOND_LEVEL << (2 * (level - 2))
 }
 
 /// The level of a run that has had so much, in thousandths of GPUs times microseconds.
 pub fn level_of(attained: u128) -> u32 {
     (2..=LAST_LEVEL)
-        .take_while(|level| beginning(*level) <= attained)
+        .take_while(|level| level_threshold(*level) <= attained)
         .last()
         .unwrap_or(1)
 }
 
 /// When a live run enters each level, if it goes on as it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Progression {
+pub struct LevelSchedule {
     /// From the first level on; `u64::MAX` for never.
     enters_us: [u64; LAST_LEVEL as usize],
-    waited: Waited,
+    waited: WaitTime,
 }
 
-impl Progression {
+impl LevelSchedule {
     /// `None` for a run that holds nothing.
     pub fn of(run: &Run) -> Option<Self> {
         let placed_us = run.held_since_us()?;
-        let waited = Waited::of(run, placed_us);
+        let waited = WaitTime::of(run, placed_us);
         let attained = run.attained_gpu_milli_us();
         Some(Self::new(placed_us, attained, run.held_milli(), waited))
     }
 
-    fn new(placed_us: u64, attained: u128, held_milli: u64, waited: Waited) -> Self {
+    fn new(placed_us: u64, attained: u128, held_milli: u64, waited: WaitTime) -> Self {
         let mut enters_us = [placed_us; LAST_LEVEL as usize];
         for (level, at_us) in (2..).zip(&mut enters_us[1..]) {
-            let after_us = match (beginning(level).saturating_sub(attained), held_milli) {
+            let after_us = match (level_threshold(level).saturating_sub(attained), held_milli) {
                 (0, _) => 0,
                 // A run on the CPU alone attains nothing.
                 (_, 0) => u128::MAX,
@@ -71,19 +71,19 @@ impl Progression {
             return Some(self.placed_us());
         }
         let enters_us = *self.enters_us.get(level as usize - 1)?;
-        Some(enters_us.max(self.turn_ends_us(age_bound))).filter(|at_us| *at_us != u64::MAX)
+        Some(enters_us.max(self.slice_ends_us(age_bound))).filter(|at_us| *at_us != u64::MAX)
     }
 
-    fn turn_ends_us(&self, age_bound: AgeBound) -> u64 {
-        match age_bound.turn_us(self.waited) {
+    fn slice_ends_us(&self, age_bound: AgeBound) -> u64 {
+        match age_bound.slice_us(self.waited) {
             0 => 0,
-            turn_us => self.placed_us().saturating_add(turn_us),
+            slice_us => self.placed_us().saturating_add(slice_us),
         }
     }
 
     /// Its level at a moment.
     pub fn level(&self, now_us: u64, age_bound: AgeBound) -> u32 {
-        if now_us < self.turn_ends_us(age_bound) {
+        if now_us < self.slice_ends_us(age_bound) {
             return OVERDUE;
         }
         let later = self.enters_us[1..].iter();
@@ -98,7 +98,7 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     #[test]
-    fn each_level_begins_at_four_times_the_last() {
+    fn level_thresholds_grow_fourfold() {
         for (attained, level) in [
             (0, 1),
             (SECOND_LEVEL - 1, 1),
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn larger_gangs_reach_the_next_level_sooner() {
         let reaches = |attained, held_milli, level| {
-            Progression::new(5, attained, held_milli, Waited::default())
+            LevelSchedule::new(5, attained, held_milli, WaitTime::default())
                 .reaches_us(level, AgeBound::once(1))
         };
         assert_eq!(reaches(0, 1_000, 2), Some(5 + 3_200 * SECOND_US));
@@ -127,17 +127,17 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_was_overdue_stays_before_every_level_for_its_turn() {
-        let waited = Waited {
+    fn overdue_run_stays_overdue_for_its_time_slice() {
+        let waited = WaitTime {
             earlier_us: 0,
             total_us: 24 * SECOND_US,
         };
-        let progression = Progression::new(0, 4 * SECOND_LEVEL, 1_000, waited);
-        assert_eq!(progression.level(0, AgeBound::in_turns(25_000)), 3);
-        let in_turns = AgeBound::in_turns(24_000);
-        assert_eq!(progression.level(SECOND_US - 1, in_turns), OVERDUE);
-        assert_eq!(progression.level(SECOND_US, in_turns), 3);
-        assert_eq!(progression.reaches_us(1, in_turns), Some(SECOND_US));
-        assert_eq!(progression.reaches_us(1, AgeBound::once(24_000)), None);
+        let schedule = LevelSchedule::new(0, 4 * SECOND_LEVEL, 1_000, waited);
+        assert_eq!(schedule.level(0, AgeBound::time_sliced(25_000)), 3);
+        let time_sliced = AgeBound::time_sliced(24_000);
+        assert_eq!(schedule.level(SECOND_US - 1, time_sliced), OVERDUE);
+        assert_eq!(schedule.level(SECOND_US, time_sliced), 3);
+        assert_eq!(schedule.reaches_us(1, time_sliced), Some(SECOND_US));
+        assert_eq!(schedule.reaches_us(1, AgeBound::once(24_000)), None);
     }
 }

@@ -4,10 +4,10 @@
 //! those let it wait. So runs are filed again when the settings change, all of that pool once, and when
 //! one of them is due: nothing is sorted when a plan is made.
 
-use super::age_bound::{AgeBound, Waited};
-use super::index::Filed;
-use super::levels::{OVERDUE, Progression, level_of};
-use super::types::QueuePlace;
+use super::age_bound::{AgeBound, WaitTime};
+use super::index::QueueEntry;
+use super::levels::{LevelSchedule, OVERDUE, level_of};
+use super::types::QueuePosition;
 use crate::runs::Run;
 use crate::state::State;
 use platform_spec::{
@@ -17,26 +17,26 @@ use std::cmp::Ordering;
 
 impl State {
     /// Files a run that waits where it stands now in each of its pools.
-    pub(crate) fn file_anew(&mut self, id: RunId) {
+    pub(crate) fn update_queue_position(&mut self, id: RunId) {
         let (pools, rules, time_us) = (&self.pools, self.rules, self.time_us);
         if let Some(run) = self.runs.get(&id) {
-            self.derived
-                .queues
-                .insert(run, |pool| file(run, pools.get(pool), rules, time_us));
+            self.derived.queues.insert(run, |pool| {
+                queue_entry(run, pools.get(pool), rules, time_us)
+            });
         }
     }
 
     /// Files again every run that may start in a pool whose order has changed.
-    pub(crate) fn order_anew(&mut self, pool: &PoolName) {
+    pub(crate) fn reorder_pool(&mut self, pool: &PoolName) {
         for id in self.derived.queues.of_pool(pool) {
-            self.file_anew(id);
+            self.update_queue_position(id);
         }
     }
 
     /// Files again those that have waited as long as their pool lets them wait behind others.
-    pub(crate) fn pass_age_bounds(&mut self) {
+    pub(crate) fn promote_overdue_runs(&mut self) {
         while let Some(id) = self.derived.queues.due_by(self.time_us) {
-            self.file_anew(id);
+            self.update_queue_position(id);
         }
     }
 
@@ -54,7 +54,7 @@ impl State {
 
     /// The total wait at which a waiting run goes first in a pool, in milliseconds.
     pub fn overdue_after_ms(&self, run: &Run, pool: &Pool) -> u64 {
-        age_bound(pool, self.rules).due_after_us(Waited::of(run, self.time_us)) / 1000
+        age_bound(pool, self.rules).due_after_us(WaitTime::of(run, self.time_us)) / 1000
     }
 
     /// How the level of a waiting run compares with that of a live one, where their pool shares time.
@@ -65,12 +65,12 @@ impl State {
         now_us: u64,
     ) -> Option<Ordering> {
         let age_bound = self.time_sharing_bound(waiting.spec.pool.as_ref()?)?;
-        let level = self.derived.queues.place(waiting.id)?.level();
-        Some(level.cmp(&Progression::of(live)?.level(now_us, age_bound)))
+        let level = self.derived.queues.position(waiting.id)?.level();
+        Some(level.cmp(&LevelSchedule::of(live)?.level(now_us, age_bound)))
     }
 
     /// Runs of its tenant that would wait ahead of a resolved spec, were it submitted now.
-    pub fn would_wait_behind(
+    pub fn runs_ahead_if_submitted(
         &self,
         spec: &WorkloadSpec,
         tenant: &TenantName,
@@ -81,7 +81,7 @@ impl State {
             .pools
             .get(&name)
             .map_or(PoolOrder::Fifo, |pool| pool.order);
-        let place = place(
+        let position = queue_position(
             order,
             spec,
             false,
@@ -90,13 +90,13 @@ impl State {
             self.time_us,
             RunId(self.next_run),
         );
-        self.derived.queues.ahead_of(&name, tenant, place)
+        self.derived.queues.ahead_of(&name, tenant, position)
     }
 }
 
 fn age_bound(pool: &Pool, rules: u32) -> AgeBound {
     if pool.order == PoolOrder::LeastAttained && rules >= TIME_SHARING_LEVEL {
-        AgeBound::in_turns(pool.age_bound_ms)
+        AgeBound::time_sliced(pool.age_bound_ms)
     } else {
         AgeBound::once(pool.age_bound_ms)
     }
@@ -106,10 +106,10 @@ fn age_bound(pool: &Pool, rules: u32) -> AgeBound {
 fn due_us(run: &Run, age_bound: AgeBound, now_us: u64) -> u64 {
     run.submitted_us
         .saturating_add(run.held_us())
-        .saturating_add(age_bound.due_after_us(Waited::of(run, now_us)))
+        .saturating_add(age_bound.due_after_us(WaitTime::of(run, now_us)))
 }
 
-fn file(run: &Run, pool: Option<&Pool>, rules: u32, now_us: u64) -> Filed {
+fn queue_entry(run: &Run, pool: Option<&Pool>, rules: u32, now_us: u64) -> QueueEntry {
     let order = pool.map_or(PoolOrder::Fifo, |pool| pool.order);
     // In the order of submission nobody is ever passed by.
     let due_us = pool
@@ -120,8 +120,8 @@ fn file(run: &Run, pool: Option<&Pool>, rules: u32, now_us: u64) -> Filed {
         PoolOrder::LeastAttained => run.attained_gpu_milli_us(),
         PoolOrder::Fifo | PoolOrder::ShortestPredicted => 0,
     };
-    Filed {
-        place: place(
+    QueueEntry {
+        position: queue_position(
             order,
             &run.spec,
             is_overdue,
@@ -134,7 +134,7 @@ fn file(run: &Run, pool: Option<&Pool>, rules: u32, now_us: u64) -> Filed {
     }
 }
 
-fn place(
+fn queue_position(
     order: PoolOrder,
     spec: &WorkloadSpec,
     is_overdue: bool,
@@ -142,7 +142,7 @@ fn place(
     predicted_ms: Option<u64>,
     submitted_us: u64,
     run: RunId,
-) -> QueuePlace {
+) -> QueuePosition {
     let (level, rank) = match order {
         // Whoever came first has waited longest.
         _ if is_overdue => (OVERDUE, 0),
@@ -151,7 +151,7 @@ fn place(
         PoolOrder::LeastAttained => (level_of(attained_gpu_milli_us), 0),
     };
     // Of places 0 goes first, of priorities the highest.
-    QueuePlace::new(
+    QueuePosition::new(
         i32::MAX.abs_diff(spec.priority),
         level,
         rank,

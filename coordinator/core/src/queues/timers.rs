@@ -13,7 +13,7 @@ use platform_spec::{RunId, Submission};
 use std::collections::BTreeSet;
 
 /// Who ends a run that did not start in time.
-const BY_DEADLINE: &str = "its start deadline";
+const DEADLINE_ACTOR: &str = "its start deadline";
 
 /// By when a run has to have started; `None` when it has no deadline, or has started already.
 fn start_by_us(run: &Run) -> Option<u64> {
@@ -28,9 +28,9 @@ fn start_by_us(run: &Run) -> Option<u64> {
     })
 }
 
-fn take_due(moments: &mut BTreeSet<(u64, RunId)>, now_us: u64) -> Option<RunId> {
-    let first = *moments.first().filter(|(at_us, _)| *at_us <= now_us)?;
-    moments.remove(&first);
+fn take_due(timers: &mut BTreeSet<(u64, RunId)>, now_us: u64) -> Option<RunId> {
+    let first = *timers.first().filter(|(at_us, _)| *at_us <= now_us)?;
+    timers.remove(&first);
     Some(first.1)
 }
 
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// How many runs are held.
-    pub fn held(&self) -> usize {
+    pub fn held_count(&self) -> usize {
         self.derived.timers.held.len()
     }
 
@@ -70,13 +70,13 @@ impl State {
             Some(at_us) => {
                 self.derived.timers.held.insert((at_us, id));
             }
-            None => self.file_anew(id),
+            None => self.update_queue_position(id),
         }
-        self.note_start_deadline(id);
+        self.arm_start_deadline(id);
     }
 
     /// A run waits, in whatever way, and may have to start by some time.
-    pub(crate) fn note_start_deadline(&mut self, id: RunId) {
+    pub(crate) fn arm_start_deadline(&mut self, id: RunId) {
         if let Some(at_us) = self.runs.get(&id).and_then(start_by_us) {
             self.derived.timers.start_by.insert((at_us, id));
         }
@@ -94,18 +94,18 @@ impl State {
             self.derived.timers.start_by.remove(&(at_us, id));
         }
         self.derived.queues.remove(run);
-        self.derived.claimants.remove(&id);
+        self.derived.preemptors.remove(&id);
     }
 
     /// Runs whose wait is over stand in their lines again. Called whenever time has moved.
     pub(crate) fn release_held(&mut self) {
         while let Some(id) = take_due(&mut self.derived.timers.held, self.time_us) {
-            self.file_anew(id);
+            self.update_queue_position(id);
         }
     }
 
     /// Time has passed: ends the runs that had to start by now.
-    pub(super) fn pass_time(&mut self) -> Vec<Event> {
+    pub(super) fn expire_start_deadlines(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         while let Some(id) = take_due(&mut self.derived.timers.start_by, self.time_us) {
             let Some(run) = self.runs.get(&id) else {
@@ -113,22 +113,22 @@ impl State {
             };
             let spec = run.spec.clone();
             let cancellation = Cancellation {
-                by: BY_DEADLINE.to_owned(),
+                by: DEADLINE_ACTOR.to_owned(),
                 reason: Some(format!(
                     "it did not start within {} s of its submission",
                     spec.start_deadline_ms.unwrap_or(0).div_ceil(1000)
                 )),
             };
-            self.end_waiting(id, cancellation);
-            self.forget_follower(Submission::Run(id), &spec);
+            self.cancel_waiting(id, cancellation);
+            self.unregister_dependent(Submission::Run(id), &spec);
             events.push(Event::RunEnded { run: id });
-            events.extend(self.after_end(id));
+            events.extend(self.on_run_ended(id));
         }
         events
     }
 
     /// The timers as they follow from the runs.
-    pub(crate) fn retime(&mut self) {
+    pub(crate) fn clear_timers(&mut self) {
         self.derived.timers = Timers::default();
     }
 }

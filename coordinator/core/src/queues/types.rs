@@ -5,7 +5,7 @@ use platform_spec::RunId;
 
 /// The place of a run among a tenant's: the smaller goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct QueuePlace {
+pub struct QueuePosition {
     priority: u32,
     level: u32,
     rank: u64,
@@ -13,7 +13,7 @@ pub struct QueuePlace {
     run: RunId,
 }
 
-impl QueuePlace {
+impl QueuePosition {
     /// A place; of `priority` 0 goes first, and `rank` orders the runs of one level.
     pub fn new(priority: u32, level: u32, rank: u64, submitted_us: u64, run: RunId) -> Self {
         Self {

@@ -1,8 +1,8 @@
 //! The command that sets a quota.
 
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::quotas::Meter;
+use crate::state::{ApplyResult, CommandHandler, Event, State};
+use coordinator_admission::quotas::QuotaDimension;
 use platform_spec::{PoolName, TenantName};
 use serde::{Deserialize, Serialize};
 
@@ -28,16 +28,16 @@ pub struct QuotaChange {
 
 impl QuotaChange {
     /// What the line is about.
-    pub fn meter(&self) -> Meter<'_> {
-        Meter {
+    pub fn dimension(&self) -> QuotaDimension<'_> {
+        QuotaDimension {
             pool: &self.pool,
             model: self.model.as_deref(),
         }
     }
 }
 
-impl Applied for QuotaChange {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for QuotaChange {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.set_quota(self)
     }
 

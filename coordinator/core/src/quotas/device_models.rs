@@ -4,11 +4,11 @@
 //! Counted from the models of the grants, so that a device which comes back under another name is
 //! given back under the one that it was granted as. Derived and not stored.
 
-use super::index::Counts;
+use super::index::ModelCounts;
 use crate::runs::{DeviceGrant, Run};
 use crate::state::State;
-use coordinator_admission::quotas::{self, Meter, Quota, Spare};
-use platform_spec::{MemberDemand, PoolName, TenantName, WorkloadSpec};
+use coordinator_admission::quotas::{self, Quota, QuotaDimension, Surplus};
+use platform_spec::{PoolName, RankDemand, TenantName, WorkloadSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Thousandths of devices of each model among these.
@@ -22,7 +22,7 @@ pub(crate) fn by_model<'a>(
     models
 }
 
-fn find(counts: &Counts, pool: &PoolName, model: &str, tenant: &TenantName) -> u64 {
+fn find(counts: &ModelCounts, pool: &PoolName, model: &str, tenant: &TenantName) -> u64 {
     let models = counts.get(pool);
     models
         .and_then(|models| models.get(model)?.get(tenant))
@@ -30,19 +30,19 @@ fn find(counts: &Counts, pool: &PoolName, model: &str, tenant: &TenantName) -> u
         .unwrap_or(0)
 }
 
-fn count(
-    counts: &mut Counts,
+fn adjust_counts(
+    counts: &mut ModelCounts,
     tenants: &[TenantName],
     pool: &PoolName,
     grants: &BTreeMap<String, u64>,
-    taken: bool,
+    is_added: bool,
 ) {
     let models = counts.entry(pool.clone()).or_default();
     for (model, milli) in grants {
         let by_tenant = models.entry(model.clone()).or_default();
         for tenant in tenants {
             let counted = by_tenant.entry(tenant.clone()).or_default();
-            *counted = if taken {
+            *counted = if is_added {
                 counted.saturating_add(*milli)
             } else {
                 counted.saturating_sub(*milli)
@@ -60,44 +60,60 @@ fn count(
 
 impl State {
     /// Thousandths of devices that a tenant and all below it hold there.
-    pub fn used_on<'m>(&self, tenant: &TenantName, meter: impl Into<Meter<'m>>) -> u64 {
-        let meter = meter.into();
-        match meter.model {
-            None => self.used_milli(tenant, meter.pool),
-            Some(model) => find(&self.derived.model_use.used, meter.pool, model, tenant),
+    pub fn used_on<'m>(
+        &self,
+        tenant: &TenantName,
+        dimension: impl Into<QuotaDimension<'m>>,
+    ) -> u64 {
+        let dimension = dimension.into();
+        match dimension.model {
+            None => self.used_milli(tenant, dimension.pool),
+            Some(model) => find(&self.derived.model_use.used, dimension.pool, model, tenant),
         }
     }
 
     /// Of that, what is told to stop.
-    pub fn stopping_on<'m>(&self, tenant: &TenantName, meter: impl Into<Meter<'m>>) -> u64 {
-        let meter = meter.into();
-        match meter.model {
-            None => self.stopping_milli(tenant, meter.pool),
-            Some(model) => find(&self.derived.model_use.stopping, meter.pool, model, tenant),
+    pub fn stopping_on<'m>(
+        &self,
+        tenant: &TenantName,
+        dimension: impl Into<QuotaDimension<'m>>,
+    ) -> u64 {
+        let dimension = dimension.into();
+        match dimension.model {
+            None => self.stopping_milli(tenant, dimension.pool),
+            Some(model) => find(
+                &self.derived.model_use.stopping,
+                dimension.pool,
+                model,
+                tenant,
+            ),
         }
     }
 
     /// Thousandths of devices of ready nodes there that nobody holds.
-    pub fn idle_on<'m>(&self, meter: impl Into<Meter<'m>>) -> u64 {
-        let meter = meter.into();
-        match meter.model {
-            None => self.idle_milli(meter.pool),
-            Some(model) => self.derived.capacity.idle_of_model(meter.pool, model),
+    pub fn idle_on<'m>(&self, dimension: impl Into<QuotaDimension<'m>>) -> u64 {
+        let dimension = dimension.into();
+        match dimension.model {
+            None => self.idle_milli(dimension.pool),
+            Some(model) => self.derived.capacity.idle_of_model(dimension.pool, model),
         }
     }
 
     /// Thousandths of devices that nodes have there, whatever their condition.
-    pub fn capacity_on<'m>(&self, meter: impl Into<Meter<'m>>) -> u64 {
-        let meter = meter.into();
-        let Some(model) = meter.model else {
-            return self.capacity_milli(meter.pool);
+    pub fn capacity_on<'m>(&self, dimension: impl Into<QuotaDimension<'m>>) -> u64 {
+        let dimension = dimension.into();
+        let Some(model) = dimension.model else {
+            return self.capacity_milli(dimension.pool);
         };
-        self.makes()
-            .get(meter.pool)
+        self.node_types()
+            .get(dimension.pool)
             .into_iter()
             .flatten()
-            .map(|(make, count)| {
-                let devices = make.devices.iter().filter(|device| device.model == model);
+            .map(|(node_type, count)| {
+                let devices = node_type
+                    .devices
+                    .iter()
+                    .filter(|device| device.model == model);
                 devices.count() as u64 * 1000 * u64::from(*count)
             })
             .sum()
@@ -105,22 +121,22 @@ impl State {
 
     /// The device models of a pool's nodes.
     pub fn models_of(&self, pool: &PoolName) -> BTreeSet<&str> {
-        self.makes()
+        self.node_types()
             .get(pool)
             .into_iter()
             .flat_map(BTreeMap::keys)
-            .flat_map(|make| &make.devices)
+            .flat_map(|node_type| &node_type.devices)
             .map(|device| device.model.as_str())
             .collect()
     }
 
     /// What each member of a run of this spec may be tried as: as it is where no line is for a single
     /// model, else on one model after another.
-    pub fn ways(&self, spec: &WorkloadSpec) -> Vec<MemberDemand> {
+    pub fn demand_variants(&self, spec: &WorkloadSpec) -> Vec<RankDemand> {
         let demand = self.policy.demand(spec);
         match &spec.pool {
-            Some(pool) if demand.devices > 0 && self.tenants.is_metered_by_model(pool) => {
-                ways_among(&self.models_of(pool), demand)
+            Some(pool) if demand.devices > 0 && self.tenants.has_model_quotas(pool) => {
+                demands_per_model(&self.models_of(pool), demand)
             }
             _ => vec![demand],
         }
@@ -128,21 +144,21 @@ impl State {
 
     /// The meters on which such a member counts, that anybody has a line on; the pool's is always
     /// the first.
-    pub fn meters<'a>(
+    pub fn dimensions<'a>(
         &self,
         pool: &'a PoolName,
-        demand: &'a MemberDemand,
-    ) -> impl Iterator<Item = Meter<'a>> + use<'a> {
+        demand: &'a RankDemand,
+    ) -> impl Iterator<Item = QuotaDimension<'a>> + use<'a> {
         let of_model = demand
             .only_model
             .as_deref()
-            .map(|model| Meter::of_model(pool, model))
-            .filter(|meter| self.tenants.is_metered(*meter));
-        std::iter::once(Meter::from(pool)).chain(of_model)
+            .map(|model| QuotaDimension::for_model(pool, model))
+            .filter(|dimension| self.tenants.has_quotas(*dimension));
+        std::iter::once(QuotaDimension::from(pool)).chain(of_model)
     }
 
     /// Whether the lines for single models let a tenant have these devices now; what of it is borrowed.
-    pub(crate) fn check_models(
+    pub(crate) fn check_model_quotas(
         &self,
         tenant: &TenantName,
         pool: &PoolName,
@@ -150,7 +166,7 @@ impl State {
         grants: &BTreeMap<String, u64>,
     ) -> Result<u64, String> {
         let mut models = grants.iter();
-        let (Some((model, asked_milli)), other) = (models.next(), models.next()) else {
+        let (Some((model, requested_milli)), other) = (models.next(), models.next()) else {
             return Ok(0);
         };
         if let Some((other, _)) = other {
@@ -158,20 +174,25 @@ impl State {
                 "devices of {model} and {other} are planned, and pool {pool} has lines by model"
             ));
         }
-        let meter = Meter::of_model(pool, model);
-        if self.tenants.is_metered(meter) {
-            self.check_meter(tenant, meter, spec, *asked_milli)
+        let dimension = QuotaDimension::for_model(pool, model);
+        if self.tenants.has_quotas(dimension) {
+            self.check_quota_dimension(tenant, dimension, spec, *requested_milli)
         } else {
             Ok(0)
         }
     }
 
     /// Sets a line, and counts anew where it is the first or was the last for a single model.
-    pub(super) fn put_line(&mut self, tenant: &TenantName, meter: Meter<'_>, line: Option<Quota>) {
-        let was_metered = self.tenants.is_metered_by_model(meter.pool);
+    pub(super) fn store_quota(
+        &mut self,
+        tenant: &TenantName,
+        dimension: QuotaDimension<'_>,
+        quota: Option<Quota>,
+    ) {
+        let had_model_quotas = self.tenants.has_model_quotas(dimension.pool);
         self.tenants
-            .change(tenant, |tenant| tenant.set_line(meter, line));
-        if self.tenants.is_metered_by_model(meter.pool) != was_metered {
+            .update(tenant, |tenant| tenant.set_quota(dimension, quota));
+        if self.tenants.has_model_quotas(dimension.pool) != had_model_quotas {
             self.reindex();
         }
     }
@@ -182,15 +203,15 @@ impl State {
         tenant: &TenantName,
         pool: &PoolName,
         grants: impl IntoIterator<Item = &'a DeviceGrant>,
-        taken: bool,
+        is_added: bool,
     ) {
-        if let Some((tenants, grants)) = self.metered_by_model(tenant, pool, grants) {
-            count(
+        if let Some((tenants, grants)) = self.model_use_delta(tenant, pool, grants) {
+            adjust_counts(
                 &mut self.derived.model_use.used,
                 &tenants,
                 pool,
                 &grants,
-                taken,
+                is_added,
             );
         }
     }
@@ -201,126 +222,141 @@ impl State {
         tenant: &TenantName,
         pool: &PoolName,
         grants: impl IntoIterator<Item = &'a DeviceGrant>,
-        taken: bool,
+        is_added: bool,
     ) {
-        if let Some((tenants, grants)) = self.metered_by_model(tenant, pool, grants) {
-            count(
+        if let Some((tenants, grants)) = self.model_use_delta(tenant, pool, grants) {
+            adjust_counts(
                 &mut self.derived.model_use.stopping,
                 &tenants,
                 pool,
                 &grants,
-                taken,
+                is_added,
             );
         }
     }
 
     /// What is granted of each model, and for whom it counts; `None`: in this pool nobody has a line
     /// for a single model.
-    fn metered_by_model<'a>(
+    fn model_use_delta<'a>(
         &self,
         tenant: &TenantName,
         pool: &PoolName,
         grants: impl IntoIterator<Item = &'a DeviceGrant>,
     ) -> Option<(Vec<TenantName>, BTreeMap<String, u64>)> {
         self.tenants
-            .is_metered_by_model(pool)
-            .then(|| (self.with_above(tenant), by_model(grants)))
+            .has_model_quotas(pool)
+            .then(|| (self.tenant_with_ancestors(tenant), by_model(grants)))
     }
 
     /// Whether another tenant borrows, as things are now, what a waiting run tried like this is owed.
-    pub fn is_owed_by(&self, claimant: &Run, demand: &MemberDemand, borrower: &TenantName) -> bool {
-        self.reclaims_as(claimant, demand, (borrower, true), |_, _| 0, |_, _| 0)
+    pub fn can_reclaim_from(
+        &self,
+        preemptor: &Run,
+        demand: &RankDemand,
+        borrower: &TenantName,
+    ) -> bool {
+        self.can_reclaim_with(preemptor, demand, (borrower, true), |_, _| 0, |_, _| 0)
     }
 
     /// What a tenant uses and claims: what is claimed already, by siblings too, will be used once those who
     /// are stopping have gone.
-    fn wanted_on(&self, name: &TenantName, meter: Meter<'_>, claimed_milli: u64) -> u64 {
-        self.used_on(name, meter).saturating_add(claimed_milli)
+    fn committed_on(
+        &self,
+        name: &TenantName,
+        dimension: QuotaDimension<'_>,
+        reserved_milli: u64,
+    ) -> u64 {
+        self.used_on(name, dimension).saturating_add(reserved_milli)
     }
 
     /// What a tenant goes on using: what is stopping already is as good as given back.
-    fn staying_on(&self, name: &TenantName, meter: Meter<'_>, given_milli: u64) -> u64 {
-        self.used_on(name, meter)
-            .saturating_sub(self.stopping_on(name, meter))
-            .saturating_sub(given_milli)
+    fn remaining_on(
+        &self,
+        name: &TenantName,
+        dimension: QuotaDimension<'_>,
+        freed_milli: u64,
+    ) -> u64 {
+        self.used_on(name, dimension)
+            .saturating_sub(self.stopping_on(name, dimension))
+            .saturating_sub(freed_milli)
     }
 
     /// What another tenant can spare for a waiting run that is tried like this: the least of all meters. By a model's line
     /// only what is of that model is taken (`holds_model`: whether the other does).
     pub fn spare_for(
         &self,
-        claimant: &Run,
-        demand: &MemberDemand,
+        preemptor: &Run,
+        demand: &RankDemand,
         (borrower, holds_model): (&TenantName, bool),
-        given_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
-        claimed_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
-    ) -> Spare {
-        let on = |meter: Meter<'_>| {
-            if meter.model.is_some() && !holds_model {
-                return Spare::default();
+        freed_milli: impl Fn(QuotaDimension<'_>, &TenantName) -> u64,
+        reserved_milli: impl Fn(QuotaDimension<'_>, &TenantName) -> u64,
+    ) -> Surplus {
+        let spare_on = |dimension: QuotaDimension<'_>| {
+            if dimension.model.is_some() && !holds_model {
+                return Surplus::default();
             }
-            quotas::spare(
+            quotas::surplus(
                 &self.tenants,
-                meter,
-                (&claimant.tenant, claimant.spec.gpu_milli()),
+                dimension,
+                (&preemptor.tenant, preemptor.spec.gpu_milli()),
                 borrower,
-                |name| self.wanted_on(name, meter, claimed_milli(meter, name)),
-                |name| self.staying_on(name, meter, given_milli(meter, name)),
+                |name| self.committed_on(name, dimension, reserved_milli(dimension, name)),
+                |name| self.remaining_on(name, dimension, freed_milli(dimension, name)),
             )
         };
-        let meters = claimant
+        let dimensions = preemptor
             .spec
             .pool
             .iter()
-            .flat_map(|pool| self.meters(pool, demand));
-        let least = meters.map(on).reduce(|one, other| Spare {
+            .flat_map(|pool| self.dimensions(pool, demand));
+        let min = dimensions.map(spare_on).reduce(|one, other| Surplus {
             borrowed_milli: one.borrowed_milli.min(other.borrowed_milli),
-            above_part_milli: one.above_part_milli.min(other.above_part_milli),
+            above_share_milli: one.above_share_milli.min(other.above_share_milli),
         });
-        least.unwrap_or_default()
+        min.unwrap_or_default()
     }
 
     /// Whether a waiting run, tried like this, is owed what another tenant borrows: on one meter by
     /// reclaim, and on every other it is within its own. By a model's line only what is of that model
     /// is taken (`holds_model`: whether the other does).
-    pub fn reclaims_as(
+    pub fn can_reclaim_with(
         &self,
-        claimant: &Run,
-        demand: &MemberDemand,
+        preemptor: &Run,
+        demand: &RankDemand,
         (borrower, holds_model): (&TenantName, bool),
-        given_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
-        claimed_milli: impl Fn(Meter<'_>, &TenantName) -> u64,
+        freed_milli: impl Fn(QuotaDimension<'_>, &TenantName) -> u64,
+        reserved_milli: impl Fn(QuotaDimension<'_>, &TenantName) -> u64,
     ) -> bool {
-        let Some(pool) = &claimant.spec.pool else {
+        let Some(pool) = &preemptor.spec.pool else {
             return false;
         };
-        let meters: Vec<Meter<'_>> = self.meters(pool, demand).collect();
-        let (owner, asked_milli) = (&claimant.tenant, claimant.spec.gpu_milli());
-        let wanted = |meter: Meter<'_>, name: &TenantName| {
-            self.wanted_on(name, meter, claimed_milli(meter, name))
+        let dimensions: Vec<QuotaDimension<'_>> = self.dimensions(pool, demand).collect();
+        let (owner, requested_milli) = (&preemptor.tenant, preemptor.spec.gpu_milli());
+        let committed = |dimension: QuotaDimension<'_>, name: &TenantName| {
+            self.committed_on(name, dimension, reserved_milli(dimension, name))
         };
-        let staying = |meter: Meter<'_>, name: &TenantName| {
-            self.staying_on(name, meter, given_milli(meter, name))
+        let remaining = |dimension: QuotaDimension<'_>, name: &TenantName| {
+            self.remaining_on(name, dimension, freed_milli(dimension, name))
         };
-        meters.iter().any(|by| {
+        dimensions.iter().any(|by| {
             (by.model.is_none() || holds_model)
                 && quotas::may_reclaim(
                     &self.tenants,
                     *by,
                     owner,
-                    asked_milli,
+                    requested_milli,
                     borrower,
-                    |name| wanted(*by, name),
-                    |name| staying(*by, name),
+                    |name| committed(*by, name),
+                    |name| remaining(*by, name),
                 )
-                && meters.iter().filter(|other| *other != by).all(|other| {
-                    quotas::is_within_beside(
+                && dimensions.iter().filter(|other| *other != by).all(|other| {
+                    quotas::is_within_quota_after_reclaim(
                         &self.tenants,
                         *other,
                         owner,
-                        asked_milli,
+                        requested_milli,
                         borrower,
-                        |name| wanted(*other, name),
+                        |name| committed(*other, name),
                     )
                 })
         })
@@ -329,11 +365,15 @@ impl State {
 
 /// The demand on each of these models that it accepts. Where it accepts none it stays as it is: no
 /// node will hold it.
-pub fn ways_among(models: &BTreeSet<&str>, demand: MemberDemand) -> Vec<MemberDemand> {
-    let ways: Vec<MemberDemand> = models
+pub fn demands_per_model(models: &BTreeSet<&str>, demand: RankDemand) -> Vec<RankDemand> {
+    let demand_variants: Vec<RankDemand> = models
         .iter()
         .filter(|model| demand.accepts(model))
-        .map(|model| demand.narrowed(model))
+        .map(|model| demand.restricted_to_model(model))
         .collect();
-    if ways.is_empty() { vec![demand] } else { ways }
+    if demand_variants.is_empty() {
+        vec![demand]
+    } else {
+        demand_variants
+    }
 }

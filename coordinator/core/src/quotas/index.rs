@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 /// What is counted of each model, in the pools where that matters.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct ModelUse {
-    pub(super) used: Counts,
+    pub(super) used: ModelCounts,
     /// Of that, what is told to stop.
-    pub(super) stopping: Counts,
+    pub(super) stopping: ModelCounts,
 }
 
 /// Thousandths of devices by pool, model and tenant, what those below it hold included.
-pub(super) type Counts = BTreeMap<PoolName, BTreeMap<String, BTreeMap<TenantName, u64>>>;
+pub(super) type ModelCounts = BTreeMap<PoolName, BTreeMap<String, BTreeMap<TenantName, u64>>>;

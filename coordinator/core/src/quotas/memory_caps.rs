@@ -1,9 +1,9 @@
 //! What the live runs of each model hold of all devices' memory together, beside what the policy lets
 //! them hold in sum.
 
-use crate::runs::Member;
+use crate::runs::Rank;
 use crate::state::State;
-use coordinator_admission::runs::gpu_memory_sums;
+use coordinator_admission::runs::total_memory_caps;
 use platform_spec::WorkloadSpec;
 use std::collections::BTreeMap;
 
@@ -19,27 +19,27 @@ impl State {
 
     /// The first cap in sum that so much more memory for a run would pass, with what is `planned`
     /// besides; in words (I13).
-    pub fn over_memory_sum(
+    pub fn exceeded_memory_cap(
         &self,
         spec: &WorkloadSpec,
-        more_mib: u64,
+        requested_mib: u64,
         planned_mib: impl Fn(&str) -> u64,
     ) -> Option<String> {
-        gpu_memory_sums(&self.policy, spec).find_map(|(pattern, cap_mib)| {
+        total_memory_caps(&self.policy, spec).find_map(|(pattern, cap_mib)| {
             let held_mib = self.gpu_memory_held_mib(pattern);
-            let then_mib = held_mib
+            let total_mib = held_mib
                 .saturating_add(planned_mib(pattern))
-                .saturating_add(more_mib);
-            (more_mib > 0 && then_mib > cap_mib).then(|| {
+                .saturating_add(requested_mib);
+            (requested_mib > 0 && total_mib > cap_mib).then(|| {
                 format!(
-                    "models {pattern} hold {held_mib} of the {cap_mib} MiB of GPU memory that the policy gives them in sum, and this run takes {more_mib} MiB"
+                    "models {pattern} hold {held_mib} of the {cap_mib} MiB of GPU memory that the policy gives them in sum, and this run takes {requested_mib} MiB"
                 )
             })
         })
     }
 
-    pub(crate) fn count_memory(&mut self, spec: &WorkloadSpec, mib: u64, is_more: bool) {
-        let patterns: Vec<String> = gpu_memory_sums(&self.policy, spec)
+    pub(crate) fn count_memory(&mut self, spec: &WorkloadSpec, mib: u64, is_added: bool) {
+        let patterns: Vec<String> = total_memory_caps(&self.policy, spec)
             .map(|(pattern, _)| pattern.to_owned())
             .collect();
         for pattern in patterns {
@@ -48,7 +48,7 @@ impl State {
                 .memory_sums_mib
                 .entry(pattern.clone())
                 .or_default();
-            *held = if is_more {
+            *held = if is_added {
                 held.saturating_add(mib)
             } else {
                 held.saturating_sub(mib)
@@ -73,7 +73,7 @@ impl State {
                     .members
                     .iter()
                     .filter(|member| member.released_us.is_none())
-                    .map(Member::gpu_memory_mib)
+                    .map(Rank::gpu_memory_mib)
                     .sum();
                 Some((run.spec.clone(), held_mib))
             })

@@ -1,18 +1,20 @@
 //! Validates and sets quotas, and counts each tenant's use of them.
 
 use super::commands::QuotaChange;
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::quotas::{self, Meter, Quota, Standing, tenant_and_above};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::quotas::{
+    self, Quota, QuotaDimension, QuotaStatus, tenant_and_ancestors,
+};
 use coordinator_admission::runs::unknown_pool;
-use coordinator_admission::{Refusal, gpus};
+use coordinator_admission::{Rejection, gpus};
 use platform_spec::{PoolName, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 
-const MOST_QUOTA_MILLI: u64 = 1_000_000_000;
+const MAX_QUOTA_MILLI: u64 = 1_000_000_000;
 
 /// What a tenant's line borrows and lends at one moment, in thousandths of devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LineUse {
+pub struct QuotaUse {
     /// Held above the guarantee.
     pub borrowed_milli: u64,
     /// Guaranteed, not used, and in use by others.
@@ -20,21 +22,21 @@ pub struct LineUse {
 }
 
 impl State {
-    pub(super) fn set_quota(&mut self, change: &QuotaChange) -> Outcome {
+    pub(super) fn set_quota(&mut self, change: &QuotaChange) -> ApplyResult {
         self.check_quota_change(change)?;
-        let line = change.gpu_milli.map(|quota_milli| Quota {
+        let entry = change.gpu_milli.map(|quota_milli| Quota {
             quota_milli,
             limit_milli: change.limit_milli,
             lend_milli: change.lend_milli,
         });
-        self.put_line(&change.tenant, change.meter(), line);
+        self.store_quota(&change.tenant, change.dimension(), entry);
         Ok(vec![Event::SettingsChanged])
     }
 
     /// Whether a line may be set; the same check answers a dry run.
-    pub fn check_quota_change(&self, change: &QuotaChange) -> Result<(), Refusal> {
-        let (tenant, pool, meter) = (&change.tenant, &change.pool, change.meter());
-        self.surroundings(tenant)?;
+    pub fn check_quota_change(&self, change: &QuotaChange) -> Result<(), Rejection> {
+        let (tenant, pool, dimension) = (&change.tenant, &change.pool, change.dimension());
+        self.admission_context(tenant)?;
         if !self.pools.contains_key(pool) {
             return Err(unknown_pool(pool.as_str(), &self.pools));
         }
@@ -42,7 +44,7 @@ impl State {
             return match (change.limit_milli, change.lend_milli) {
                 (None, None) => Ok(()),
                 _ => Err(
-                    Refusal::invalid("a limit or what is lent is given without a quota")
+                    Rejection::invalid("a limit or what is lent is given without a quota")
                         .hint("say what is guaranteed too, as in: --gpus 0 --limit 8"),
                 ),
             };
@@ -53,19 +55,19 @@ impl State {
             ("lend", change.lend_milli),
         ] {
             if let Some(milli) = milli
-                && milli > MOST_QUOTA_MILLI
+                && milli > MAX_QUOTA_MILLI
             {
-                return Err(Refusal::invalid(format!(
+                return Err(Rejection::invalid(format!(
                     "a {what} of {} GPUs is out of range",
                     gpus(milli)
                 ))
-                .allowed(format!("0 to {} GPUs", gpus(MOST_QUOTA_MILLI))));
+                .allowed(format!("0 to {} GPUs", gpus(MAX_QUOTA_MILLI))));
             }
         }
         if let Some(limit) = change.limit_milli
             && limit < quota
         {
-            return Err(Refusal::invalid(format!(
+            return Err(Rejection::invalid(format!(
                 "a limit of {} GPUs is below the quota of {}",
                 gpus(limit),
                 gpus(quota)
@@ -75,34 +77,34 @@ impl State {
         if let Some(lend) = change.lend_milli
             && lend > quota
         {
-            return Err(Refusal::invalid(format!(
+            return Err(Rejection::invalid(format!(
                 "{} GPUs to lend are more than the quota of {}",
                 gpus(lend),
                 gpus(quota)
             ))
             .allowed(format!("0 to {} GPUs", gpus(quota))));
         }
-        self.check_model(pool, meter.model)?;
-        self.check_below(tenant, meter, quota)?;
-        self.check_models_within(tenant, meter, quota)?;
-        let under = self
+        self.check_model(pool, dimension.model)?;
+        self.check_covers_descendants(tenant, dimension, quota)?;
+        self.check_models_within(tenant, dimension, quota)?;
+        let parent = self
             .tenants
             .get(tenant)
             .and_then(|known| known.parent.as_ref());
-        self.check_fits_above(tenant, under, meter, quota)
+        self.check_fits_parent(tenant, parent, dimension, quota)
     }
 
     /// What is guaranteed below a tenant must fit into what is guaranteed to it.
-    fn check_below(
+    fn check_covers_descendants(
         &self,
         tenant: &TenantName,
-        meter: Meter<'_>,
+        dimension: QuotaDimension<'_>,
         quota_milli: u64,
-    ) -> Result<(), Refusal> {
-        let below = self.guaranteed_below(Some(tenant), meter, None);
+    ) -> Result<(), Rejection> {
+        let below = self.guaranteed_below(Some(tenant), dimension, None);
         if below > quota_milli {
-            return Err(Refusal::refused(format!(
-                "a quota of {} GPUs for {tenant} is less than the {} guaranteed below it {meter}",
+            return Err(Rejection::refused(format!(
+                "a quota of {} GPUs for {tenant} is less than the {} guaranteed below it {dimension}",
                 gpus(quota_milli),
                 gpus(below)
             ))
@@ -114,57 +116,63 @@ impl State {
 
     /// What is guaranteed beside a tenant must fit, with it, into the nearest line from `under` up,
     /// or into the pool.
-    pub(crate) fn check_fits_above(
+    pub(crate) fn check_fits_parent(
         &self,
         tenant: &TenantName,
-        under: Option<&TenantName>,
-        meter: Meter<'_>,
+        parent: Option<&TenantName>,
+        dimension: QuotaDimension<'_>,
         quota_milli: u64,
-    ) -> Result<(), Refusal> {
-        if let Some((above, line)) =
-            under.and_then(|under| quotas::nearest_line(&self.tenants, under, meter))
+    ) -> Result<(), Rejection> {
+        if let Some((above, entry)) =
+            parent.and_then(|parent| quotas::nearest_quota(&self.tenants, parent, dimension))
         {
-            return self.check_sum_below(&above.name, meter, line.quota_milli, tenant, quota_milli);
+            return self.check_sibling_sum(
+                &above.name,
+                dimension,
+                entry.quota_milli,
+                tenant,
+                quota_milli,
+            );
         }
-        let room = self.capacity_on(meter);
+        let capacity = self.capacity_on(dimension);
         // A pool that no node has joined yet may be divided beforehand.
-        if room == 0 {
+        if capacity == 0 {
             return Ok(());
         }
-        let beside = self.guaranteed_below(None, meter, Some(tenant));
-        if beside.saturating_add(quota_milli) > room {
-            return Err(Refusal::refused(format!(
+        let others = self.guaranteed_below(None, dimension, Some(tenant));
+        if others.saturating_add(quota_milli) > capacity {
+            return Err(Rejection::refused(format!(
                 "a quota of {} GPUs for {tenant} is more than {} can guarantee: it has {}, and {} are guaranteed to others",
                 gpus(quota_milli),
-                whole(meter),
-                gpus(room),
-                gpus(beside)
+                describe_dimension(dimension),
+                gpus(capacity),
+                gpus(others)
             ))
-            .allowed(format!("0 to {} GPUs", gpus(room.saturating_sub(beside))))
+            .allowed(format!("0 to {} GPUs", gpus(capacity.saturating_sub(others))))
             .hint("more than the guarantee is borrowed from what is idle, up to --limit"));
         }
         Ok(())
     }
 
-    fn check_sum_below(
+    fn check_sibling_sum(
         &self,
         above: &TenantName,
-        meter: Meter<'_>,
-        room_milli: u64,
+        dimension: QuotaDimension<'_>,
+        capacity_milli: u64,
         tenant: &TenantName,
         quota_milli: u64,
-    ) -> Result<(), Refusal> {
-        let beside = self.guaranteed_below(Some(above), meter, Some(tenant));
-        if beside.saturating_add(quota_milli) <= room_milli {
+    ) -> Result<(), Rejection> {
+        let others = self.guaranteed_below(Some(above), dimension, Some(tenant));
+        if others.saturating_add(quota_milli) <= capacity_milli {
             return Ok(());
         }
-        Err(Refusal::refused(format!(
-            "a quota of {} GPUs for {tenant} does not fit into the {} of {above} {meter}, of which {} are guaranteed to others",
+        Err(Rejection::refused(format!(
+            "a quota of {} GPUs for {tenant} does not fit into the {} of {above} {dimension}, of which {} are guaranteed to others",
             gpus(quota_milli),
-            gpus(room_milli),
-            gpus(beside)
+            gpus(capacity_milli),
+            gpus(others)
         ))
-        .allowed(format!("0 to {} GPUs", gpus(room_milli.saturating_sub(beside))))
+        .allowed(format!("0 to {} GPUs", gpus(capacity_milli.saturating_sub(others))))
         .hint(format!("raise the quota of {above} first")))
     }
 
@@ -172,31 +180,31 @@ impl State {
     pub(crate) fn guaranteed_below(
         &self,
         above: Option<&TenantName>,
-        meter: Meter<'_>,
+        dimension: QuotaDimension<'_>,
         without: Option<&TenantName>,
     ) -> u64 {
         self.tenants
             .values()
             .filter(|tenant| Some(&tenant.name) != above)
             .filter_map(|tenant| {
-                let quota = tenant.line(meter)?.quota_milli;
-                let mut up = tenant_and_above(&self.tenants, &tenant.name)
+                let quota = tenant.quota(dimension)?.quota_milli;
+                let mut up = tenant_and_ancestors(&self.tenants, &tenant.name)
                     .take_while(|up| Some(&up.name) != above);
-                let nearest = up.by_ref().skip(1).all(|up| up.line(meter).is_none());
+                let nearest = up.by_ref().skip(1).all(|up| up.quota(dimension).is_none());
                 let in_branch = above.is_none_or(|above| {
-                    tenant_and_above(&self.tenants, &tenant.name).any(|up| up.name == *above)
+                    tenant_and_ancestors(&self.tenants, &tenant.name).any(|up| up.name == *above)
                 });
-                let left_out = without.is_some_and(|without| {
-                    tenant_and_above(&self.tenants, &tenant.name).any(|up| up.name == *without)
+                let is_excluded = without.is_some_and(|without| {
+                    tenant_and_ancestors(&self.tenants, &tenant.name).any(|up| up.name == *without)
                 });
-                (nearest && in_branch && !left_out).then_some(quota)
+                (nearest && in_branch && !is_excluded).then_some(quota)
             })
             .sum()
     }
 
     /// A line is for a model that some node of the pool has, by its full name. A pool that no node has
     /// joined yet may be divided beforehand.
-    fn check_model(&self, pool: &PoolName, model: Option<&str>) -> Result<(), Refusal> {
+    fn check_model(&self, pool: &PoolName, model: Option<&str>) -> Result<(), Rejection> {
         let Some(model) = model else {
             return Ok(());
         };
@@ -206,7 +214,7 @@ impl State {
         }
         let known: Vec<&str> = known.into_iter().collect();
         Err(
-            Refusal::refused(format!("pool {pool} has no devices of model {model:?}"))
+            Rejection::refused(format!("pool {pool} has no devices of model {model:?}"))
                 .allowed(if known.is_empty() {
                     "1 to 128 letters, digits, spaces, and any of - _ . / ( )".to_owned()
                 } else {
@@ -223,44 +231,44 @@ impl State {
     fn check_models_within(
         &self,
         tenant: &TenantName,
-        meter: Meter<'_>,
+        dimension: QuotaDimension<'_>,
         quota_milli: u64,
-    ) -> Result<(), Refusal> {
-        let pool = meter.pool;
+    ) -> Result<(), Rejection> {
+        let pool = dimension.pool;
         let Some(known) = self.tenants.get(tenant) else {
             return Ok(());
         };
-        let of_models = known.models_quota_milli(pool, meter.model);
-        let (all, of_models, hint) = match (meter.model, known.quotas.get(pool)) {
+        let per_model_milli = known.models_quota_milli(pool, dimension.model);
+        let (pool_milli, per_model_milli, hint) = match (dimension.model, known.quotas.get(pool)) {
             (None, _) => (
                 Some(quota_milli),
-                of_models,
+                per_model_milli,
                 format!("lower those first; see them with: platform quotas show {tenant}"),
             ),
-            (Some(_), line) => (
-                line.map(|line| line.quota_milli),
-                of_models.saturating_add(quota_milli),
+            (Some(_), entry) => (
+                entry.map(|entry| entry.quota_milli),
+                per_model_milli.saturating_add(quota_milli),
                 format!("raise that first: platform quotas set {tenant} --pool {pool} --gpus N"),
             ),
         };
-        if let Some(all) = all.filter(|all| of_models > *all) {
-            return Err(Refusal::refused(format!(
+        if let Some(pool_milli) = pool_milli.filter(|pool_milli| per_model_milli > *pool_milli) {
+            return Err(Rejection::refused(format!(
                 "{} GPUs of single models are more than the {} guaranteed to {tenant} in pool {pool}",
-                gpus(of_models),
-                gpus(all)
+                gpus(per_model_milli),
+                gpus(pool_milli)
             ))
             .hint(hint));
         }
-        let is_covered = meter.model.is_none()
+        let is_covered = dimension.model.is_none()
             || quota_milli == 0
-            || !self.tenants.is_metered(pool)
-            || quotas::nearest_line(&self.tenants, tenant, pool).is_some();
+            || !self.tenants.has_quotas(pool)
+            || quotas::nearest_quota(&self.tenants, tenant, pool).is_some();
         if is_covered {
             return Ok(());
         }
-        Err(Refusal::refused(format!(
+        Err(Rejection::refused(format!(
             "pool {pool} is divided over all models, and neither {tenant} nor any tenant above it has a line over all: what it is guaranteed of {} would be borrowed",
-            meter.model.unwrap_or_default()
+            dimension.model.unwrap_or_default()
         ))
         .hint(format!(
             "give it one first: platform quotas set {tenant} --pool {pool} --gpus N"
@@ -278,22 +286,32 @@ impl State {
     }
 
     /// What a tenant's line borrows and lends there now.
-    pub fn use_of_line<'m>(&self, tenant: &TenantName, meter: impl Into<Meter<'m>>) -> LineUse {
-        let meter = meter.into();
+    pub fn quota_use<'m>(
+        &self,
+        tenant: &TenantName,
+        dimension: impl Into<QuotaDimension<'m>>,
+    ) -> QuotaUse {
+        let dimension = dimension.into();
         let idle_quota = |tenant: &TenantName| {
-            quotas::line(&self.tenants, tenant, meter).map_or(0, |line| {
-                line.quota_milli.saturating_sub(self.used_on(tenant, meter))
+            quotas::quota_of(&self.tenants, tenant, dimension).map_or(0, |entry| {
+                entry
+                    .quota_milli
+                    .saturating_sub(self.used_on(tenant, dimension))
             })
         };
-        let borrowed_milli = match quotas::line(&self.tenants, tenant, meter) {
-            Some(line) => self.used_on(tenant, meter).saturating_sub(line.quota_milli),
-            None => match quotas::nearest_line(&self.tenants, tenant, meter) {
+        let borrowed_milli = match quotas::quota_of(&self.tenants, tenant, dimension) {
+            Some(entry) => self
+                .used_on(tenant, dimension)
+                .saturating_sub(entry.quota_milli),
+            None => match quotas::nearest_quota(&self.tenants, tenant, dimension) {
                 // It has part in the line above, and in what that borrows.
-                Some((above, line)) => self
-                    .used_on(&above.name, meter)
-                    .saturating_sub(line.quota_milli)
-                    .min(self.used_on(tenant, meter)),
-                None if quotas::is_metered(&self.tenants, meter) => self.used_on(tenant, meter),
+                Some((above, entry)) => self
+                    .used_on(&above.name, dimension)
+                    .saturating_sub(entry.quota_milli)
+                    .min(self.used_on(tenant, dimension)),
+                None if quotas::has_quotas(&self.tenants, dimension) => {
+                    self.used_on(tenant, dimension)
+                }
                 None => 0,
             },
         };
@@ -303,18 +321,18 @@ impl State {
             .tenants
             .values()
             .filter(|other| {
-                tenant_and_above(&self.tenants, &other.name)
+                tenant_and_ancestors(&self.tenants, &other.name)
                     .skip(1)
-                    .all(|above| above.line(meter).is_none())
+                    .all(|above| above.quota(dimension).is_none())
             })
             .map(|other| idle_quota(&other.name))
             .sum();
-        let lent = lendable.saturating_sub(self.idle_on(meter));
+        let lent = lendable.saturating_sub(self.idle_on(dimension));
         let own = u128::from(idle_quota(tenant));
         let part = (own * u128::from(lent))
             .checked_div(u128::from(lendable))
             .unwrap_or(0);
-        LineUse {
+        QuotaUse {
             borrowed_milli,
             lent_milli: u64::try_from(part).unwrap_or(u64::MAX),
         }
@@ -336,10 +354,10 @@ impl State {
         tenant: &TenantName,
         pool: &PoolName,
         milli: u64,
-        taken: bool,
+        is_added: bool,
     ) {
-        let above = self.with_above(tenant);
-        count(&mut self.derived.used_milli, &above, pool, milli, taken);
+        let above = self.tenant_with_ancestors(tenant);
+        adjust_counts(&mut self.derived.used_milli, &above, pool, milli, is_added);
     }
 
     pub(crate) fn count_stopping(
@@ -347,17 +365,23 @@ impl State {
         tenant: &TenantName,
         pool: &PoolName,
         milli: u64,
-        taken: bool,
+        is_added: bool,
     ) {
-        let above = self.with_above(tenant);
-        count(&mut self.derived.stopping_milli, &above, pool, milli, taken);
+        let above = self.tenant_with_ancestors(tenant);
+        adjust_counts(
+            &mut self.derived.stopping_milli,
+            &above,
+            pool,
+            milli,
+            is_added,
+        );
     }
 
-    pub(super) fn with_above(&self, tenant: &TenantName) -> Vec<TenantName> {
+    pub(super) fn tenant_with_ancestors(&self, tenant: &TenantName) -> Vec<TenantName> {
         // A tenant is never removed while it holds anything, so its own line is always counted.
         std::iter::once(tenant.clone())
             .chain(
-                tenant_and_above(&self.tenants, tenant)
+                tenant_and_ancestors(&self.tenants, tenant)
                     .skip(1)
                     .map(|above| above.name.clone()),
             )
@@ -370,45 +394,45 @@ impl State {
         tenant: &TenantName,
         pool: &PoolName,
         spec: &WorkloadSpec,
-        asked_milli: u64,
+        requested_milli: u64,
     ) -> Result<u64, String> {
-        self.check_meter(tenant, pool.into(), spec, asked_milli)
+        self.check_quota_dimension(tenant, pool.into(), spec, requested_milli)
     }
 
     /// The same on any meter.
-    pub(super) fn check_meter(
+    pub(super) fn check_quota_dimension(
         &self,
         tenant: &TenantName,
-        meter: Meter<'_>,
+        dimension: QuotaDimension<'_>,
         spec: &WorkloadSpec,
-        asked_milli: u64,
+        requested_milli: u64,
     ) -> Result<u64, String> {
-        let of = of_model(meter);
-        let used = |name: &TenantName| self.used_on(name, meter);
-        match quotas::standing(&self.tenants, meter, tenant, asked_milli, used) {
-            Standing::Guaranteed => Ok(0),
-            Standing::OverLimit {
+        let suffix = model_suffix(dimension);
+        let used = |name: &TenantName| self.used_on(name, dimension);
+        match quotas::quota_status(&self.tenants, dimension, tenant, requested_milli, used) {
+            QuotaStatus::Guaranteed => Ok(0),
+            QuotaStatus::OverLimit {
                 tenant,
                 used_milli,
                 limit_milli,
             } => Err(format!(
-                "tenant {tenant} holds {} of its limit of {} GPUs{of}",
+                "tenant {tenant} holds {} of its limit of {} GPUs{suffix}",
                 gpus(used_milli),
                 gpus(limit_milli)
             )),
-            Standing::Borrows { .. } if !spec.preemptible => {
-                Err(format!("it would borrow{of}, and may not be preempted"))
+            QuotaStatus::Borrows { .. } if !spec.preemptible => {
+                Err(format!("it would borrow{suffix}, and may not be preempted"))
             }
-            Standing::Borrows { milli, .. } => {
-                let kept = quotas::kept_from_milli(&self.tenants, meter, tenant, used);
-                if kept == 0 {
+            QuotaStatus::Borrows { milli, .. } => {
+                let reserved = quotas::withheld_milli(&self.tenants, dimension, tenant, used);
+                if reserved == 0 {
                     return Ok(milli);
                 }
-                let idle = self.idle_on(meter);
-                if asked_milli.saturating_add(kept) > idle {
+                let idle = self.idle_on(dimension);
+                if requested_milli.saturating_add(reserved) > idle {
                     return Err(format!(
-                        "{} GPUs{of} of the {} that are idle are not lent",
-                        gpus(kept.min(idle)),
+                        "{} GPUs{suffix} of the {} that are idle are not lent",
+                        gpus(reserved.min(idle)),
                         gpus(idle)
                     ));
                 }
@@ -419,32 +443,35 @@ impl State {
 }
 
 /// ` of A100-80G`, or nothing.
-fn of_model(meter: Meter<'_>) -> String {
-    meter
+fn model_suffix(dimension: QuotaDimension<'_>) -> String {
+    dimension
         .model
         .map_or_else(String::new, |model| format!(" of {model}"))
 }
 
 /// `pool default`, or `A100-80G in pool default`.
-fn whole(meter: Meter<'_>) -> String {
-    match meter.model {
-        Some(model) => format!("{model} in pool {}", meter.pool),
-        None => format!("pool {}", meter.pool),
+fn describe_dimension(dimension: QuotaDimension<'_>) -> String {
+    match dimension.model {
+        Some(model) => format!("{model} in pool {}", dimension.pool),
+        None => format!("pool {}", dimension.pool),
     }
 }
 
 /// Whether this could be the name of a device model, as drivers write them.
 fn is_model_name(text: &str) -> bool {
-    let is_good = |letter: char| letter.is_ascii_alphanumeric() || " -_./()".contains(letter);
-    !text.trim().is_empty() && text.trim() == text && text.len() <= 128 && text.chars().all(is_good)
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || " -_./()".contains(letter);
+    !text.trim().is_empty()
+        && text.trim() == text
+        && text.len() <= 128
+        && text.chars().all(is_allowed)
 }
 
-fn count(
+fn adjust_counts(
     counts: &mut BTreeMap<TenantName, BTreeMap<PoolName, u64>>,
     tenants: &[TenantName],
     pool: &PoolName,
     milli: u64,
-    taken: bool,
+    is_added: bool,
 ) {
     if milli == 0 {
         return;
@@ -452,7 +479,7 @@ fn count(
     for tenant in tenants {
         let pools = counts.entry(tenant.clone()).or_default();
         let counted = pools.entry(pool.clone()).or_default();
-        *counted = if taken {
+        *counted = if is_added {
             counted.saturating_add(milli)
         } else {
             counted.saturating_sub(milli)

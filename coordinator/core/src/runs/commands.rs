@@ -1,11 +1,11 @@
 //! Commands by which users control runs and agents report on them.
 
-use super::types::MemberEnd;
-use crate::audit::{Record, of_spec};
-use crate::state::{Applied, Event, Outcome, State};
+use super::types::RankEnd;
+use crate::audit::{Record, spec_record};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{
-    Epoch, HEALTH_LEVEL, MemberKey, MemberPhase, NodeName, RESULTS_LEVEL, Role, RunId,
-    TRUE_END_LEVEL, TenantName, UserName, WorkloadSpec,
+    ACTUAL_END_TIME_LEVEL, Epoch, HEALTH_LEVEL, NodeName, RESULTS_LEVEL, RankKey, RankPhase, Role,
+    RunId, TenantName, UserName, WorkloadSpec,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -24,12 +24,12 @@ pub struct Submit {
     pub role: Option<Role>,
 }
 
-impl Applied for Submit {
+impl CommandHandler for Submit {
     fn feature_level(&self) -> u32 {
         self.spec.feature_level()
     }
 
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         state.submit(&self.spec, &self.tenant, &self.user, self.role, actor)
     }
 
@@ -44,7 +44,7 @@ impl Applied for Submit {
     }
 
     fn record(&self, _state: &State) -> Record {
-        of_spec(&self.spec, &self.tenant, &self.user, self.role)
+        spec_record(&self.spec, &self.tenant, &self.user, self.role)
     }
 }
 
@@ -57,8 +57,8 @@ pub struct Cancel {
     pub reason: Option<String>,
 }
 
-impl Applied for Cancel {
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+impl CommandHandler for Cancel {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         state.cancel(self.run, actor, self.reason.clone())
     }
 
@@ -82,13 +82,13 @@ pub struct Enter {
     pub purpose: String,
 }
 
-impl Applied for Enter {
+impl CommandHandler for Enter {
     fn feature_level(&self) -> u32 {
         HEALTH_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.enter(self.run, self.member)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.record_exec(self.run, self.member)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -108,17 +108,21 @@ pub struct Report {
     /// Node.
     pub node: NodeName,
     /// In order.
-    pub members: Vec<MemberReport>,
+    pub members: Vec<RankReport>,
 }
 
-impl Applied for Report {
+impl CommandHandler for Report {
     fn feature_level(&self) -> u32 {
         let is_measured = self.members.iter().any(|member| member.held_us.is_some());
-        if is_measured { TRUE_END_LEVEL } else { 1 }
+        if is_measured {
+            ACTUAL_END_TIME_LEVEL
+        } else {
+            1
+        }
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        Ok(state.report(&self.node, &self.members))
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        Ok(state.apply_reports(&self.node, &self.members))
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -127,7 +131,7 @@ impl Applied for Report {
 
     fn record(&self, _state: &State) -> Record {
         let members = self.members.iter().map(|report| {
-            let MemberKey {
+            let RankKey {
                 run,
                 attempt,
                 member,
@@ -144,16 +148,16 @@ pub struct NoteUnsent {
     /// Node.
     pub node: NodeName,
     /// All of them.
-    pub members: BTreeSet<MemberKey>,
+    pub members: BTreeSet<RankKey>,
 }
 
-impl Applied for NoteUnsent {
+impl CommandHandler for NoteUnsent {
     fn feature_level(&self) -> u32 {
         RESULTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.note_unsent(&self.node, &self.members)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.record_unsent(&self.node, &self.members)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -167,17 +171,17 @@ impl Applied for NoteUnsent {
 
 /// What a node says of one member.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MemberReport {
+pub struct RankReport {
     /// Member.
-    pub key: MemberKey,
+    pub key: RankKey,
     /// Epoch it was granted with.
     pub epoch: Epoch,
     /// Where it is.
-    pub phase: MemberPhase,
+    pub phase: RankPhase,
     /// What the node is doing.
     pub detail: Option<String>,
     /// How it ended, with `Ended`.
-    pub end: Option<MemberEnd>,
+    pub end: Option<RankEnd>,
     /// How caps are enforced.
     pub enforcement: Option<String>,
     /// When the workload last said that all its work is saved, by the node's clock.

@@ -1,10 +1,10 @@
 //! Messages that say how an attempt ended and when the run is retried.
 
-use super::types::{EndKind, MemberEnd, Run};
+use super::types::{EndKind, RankEnd, Run};
 
-impl MemberEnd {
+impl RankEnd {
     /// How it ended, in words: `exited with 1: no such file`.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let kind = match &self.kind {
             EndKind::Exited { code } => format!("exited with {code}"),
             EndKind::Signaled { signal } => format!("killed by signal {signal}"),
@@ -29,7 +29,7 @@ impl MemberEnd {
 impl Run {
     /// What it waits for when it is held after a failure: `tries again in 20 s, attempt 2 of 4, because
     /// attempt 1 exited with 1`; or after the loss of its node. `None` when it is not held.
-    pub fn held_words(&self, now_us: u64) -> Option<String> {
+    pub fn describe_hold(&self, now_us: u64) -> Option<String> {
         let until_us = self.held_until_us?;
         let last = self.last_attempt()?;
         let left_s = until_us.saturating_sub(now_us).div_ceil(1_000_000);
@@ -41,13 +41,13 @@ impl Run {
             ));
         }
         let number = self.next_attempt();
-        let most = number.saturating_add(self.spec.retries.saturating_sub(self.failures));
-        let because = last
+        let max_attempts = number.saturating_add(self.spec.retries.saturating_sub(self.failures));
+        let cause = last
             .end
             .as_ref()
-            .map_or_else(|| "failed".to_owned(), MemberEnd::words);
+            .map_or_else(|| "failed".to_owned(), RankEnd::describe);
         Some(format!(
-            "tries again in {} s, attempt {number} of {most}, because attempt {} {because}",
+            "tries again in {} s, attempt {number} of {max_attempts}, because attempt {} {cause}",
             left_s, last.number
         ))
     }

@@ -1,31 +1,31 @@
 //! What agents say of their members. An older epoch can write nothing.
 
-use super::commands::MemberReport;
-use super::types::{EndKind, Member, MemberEnd};
+use super::commands::RankReport;
+use super::types::{EndKind, Rank, RankEnd};
 use crate::nodes::NodeCondition;
 use crate::state::{Event, State};
-use platform_spec::{MemberPhase, NodeName};
+use platform_spec::{NodeName, RankPhase};
 
 /// Launches in a row that may fail by a node's own fault before it is cordoned: one node with a full
 /// disk must not swallow the queue.
-const MOST_LAUNCH_FAILURES: u32 = 3;
+const MAX_LAUNCH_FAILURES: u32 = 3;
 /// In the reason of such a cordon.
-const FAILED_IN_A_ROW: &str = "launches in a row failed by the node's own fault";
+const LAUNCH_FAILURE_MARKER: &str = "launches in a row failed by the node's own fault";
 
 /// Why a node is cordoned on which nothing starts.
-pub fn failed_launches_in_words(failures: u32, why: &str) -> String {
-    format!("{failures} {FAILED_IN_A_ROW}, the last: {why}")
+pub fn launch_failure_reason(failures: u32, detail: &str) -> String {
+    format!("{failures} {LAUNCH_FAILURE_MARKER}, the last: {detail}")
 }
 
 impl State {
-    pub(super) fn report(&mut self, node: &NodeName, members: &[MemberReport]) -> Vec<Event> {
+    pub(super) fn apply_reports(&mut self, node: &NodeName, members: &[RankReport]) -> Vec<Event> {
         members
             .iter()
-            .flat_map(|report| self.report_member(node, report))
+            .flat_map(|report| self.apply_rank_report(node, report))
             .collect()
     }
 
-    fn report_member(&mut self, node: &NodeName, report: &MemberReport) -> Vec<Event> {
+    fn apply_rank_report(&mut self, node: &NodeName, report: &RankReport) -> Vec<Event> {
         let key = report.key;
         let stale = || {
             vec![Event::StaleReport {
@@ -37,10 +37,9 @@ impl State {
             return stale();
         }
         let time_us = self.time_us;
-        let held_us = report
-            .held_us
-            .filter(|_| report.phase != MemberPhase::Ended);
-        let began_later = held_us.is_some_and(|held_us| self.pass_over_jump(key, node, held_us));
+        let held_us = report.held_us.filter(|_| report.phase != RankPhase::Ended);
+        let start_shifted =
+            held_us.is_some_and(|held_us| self.correct_clock_jump(key, node, held_us));
         let Some(attempt) = self
             .runs
             .get_mut(&key.run)
@@ -55,29 +54,29 @@ impl State {
         else {
             return stale();
         };
-        if member.phase == MemberPhase::Ended {
+        if member.phase == RankPhase::Ended {
             return Vec::new();
         }
-        let mut told_more = began_later;
+        let mut changed = start_shifted;
         if report.enforcement.is_some() && report.enforcement != member.enforcement {
             member.enforcement.clone_from(&report.enforcement);
-            told_more = true;
+            changed = true;
         }
         // By the node's own clock: one that runs ahead saves nothing of what is yet to be done.
         let checkpointed_us = report.checkpointed_us.map(|at_us| at_us.min(time_us));
         if checkpointed_us > attempt.checkpointed_us {
             attempt.checkpointed_us = checkpointed_us;
-            told_more = true;
+            changed = true;
         }
-        if report.endpoint != member.endpoint && report.phase == MemberPhase::Running {
+        if report.endpoint != member.endpoint && report.phase == RankPhase::Running {
             member.endpoint.clone_from(&report.endpoint);
             if member.endpoint.is_some() {
                 member.ready_us.get_or_insert(time_us);
             }
-            told_more = true;
+            changed = true;
         }
-        if report.phase == MemberPhase::Ended {
-            let end = report.end.clone().unwrap_or(MemberEnd {
+        if report.phase == RankPhase::Ended {
+            let end = report.end.clone().unwrap_or(RankEnd {
                 kind: EndKind::Lost,
                 message: "the node said it ended, and not how".to_owned(),
             });
@@ -91,32 +90,32 @@ impl State {
             });
             if attempt.started_us.is_none()
                 && has_run(&end)
-                && others.map(|(_, member)| member).all(has_begun)
+                && others.map(|(_, member)| member).all(has_started)
             {
                 // Nobody was there to hear when: it is shown as long as it is charged.
                 attempt.started_us = Some(report.held_us.map_or(time_us, |_| attempt.placed_us));
-                self.note_end(key.run);
+                self.mark_end_time_changed(key.run);
             }
             let mut events = self.count_launch(node, &end);
             events.extend(self.release(key, end, ended_us));
-            events.extend(self.start_where_it_was(key.run));
+            events.extend(self.restart_in_place(key.run));
             return events;
         }
         // A report that was overtaken by a later one says nothing new.
-        let moved = report.phase > member.phase
+        let progressed = report.phase > member.phase
             || (report.phase == member.phase && report.detail != member.detail);
-        if !moved && !told_more {
+        if !progressed && !changed {
             return Vec::new();
         }
-        if moved {
+        if progressed {
             member.phase = report.phase;
             member.detail.clone_from(&report.detail);
         }
-        if attempt.started_us.is_none() && attempt.members.iter().all(has_begun) {
+        if attempt.started_us.is_none() && attempt.members.iter().all(has_started) {
             attempt.started_us = Some(time_us);
-            self.note_end(key.run);
+            self.mark_end_time_changed(key.run);
         }
-        if report.phase == MemberPhase::Running
+        if report.phase == RankPhase::Running
             && let Some(node) = self.nodes.get_mut(node)
         {
             node.launch_failures = 0;
@@ -130,34 +129,34 @@ impl State {
     /// How many launches in a row have failed by a node's own fault, where those are enough to cordon it and it is not.
     pub fn failed_launches(&self, name: &NodeName) -> Option<u32> {
         let node = self.nodes.get(name)?;
-        let is_overdue =
-            node.launch_failures >= MOST_LAUNCH_FAILURES && node.condition == NodeCondition::Ready;
-        is_overdue.then_some(node.launch_failures)
+        let needs_cordon =
+            node.launch_failures >= MAX_LAUNCH_FAILURES && node.condition == NodeCondition::Ready;
+        needs_cordon.then_some(node.launch_failures)
     }
 
     /// Whether a node is cordoned for its failed launches, and not by an operator.
     pub fn is_cordoned_for_launches(&self, name: &NodeName) -> bool {
         let node = self.nodes.get(name);
         node.is_some_and(|node| match &node.condition {
-            NodeCondition::Cordoned { reason } => reason.contains(FAILED_IN_A_ROW),
+            NodeCondition::Cordoned { reason } => reason.contains(LAUNCH_FAILURE_MARKER),
             _ => false,
         })
     }
 
     /// A launch failure counts against the node first; three in a row cordon it, and say so.
-    fn count_launch(&mut self, name: &NodeName, end: &MemberEnd) -> Vec<Event> {
+    fn count_launch(&mut self, name: &NodeName, end: &RankEnd) -> Vec<Event> {
         let Some(node) = self.nodes.get_mut(name) else {
             return Vec::new();
         };
         match end.kind {
             EndKind::LaunchFailed { node_fault: true } => {
                 node.launch_failures += 1;
-                if node.launch_failures >= MOST_LAUNCH_FAILURES && node.is_ready() {
-                    let reason = failed_launches_in_words(node.launch_failures, &end.message);
-                    let why = format!("{} {FAILED_IN_A_ROW}", node.launch_failures);
+                if node.launch_failures >= MAX_LAUNCH_FAILURES && node.is_ready() {
+                    let reason = launch_failure_reason(node.launch_failures, &end.message);
+                    let detail = format!("{} {LAUNCH_FAILURE_MARKER}", node.launch_failures);
                     node.condition = NodeCondition::Cordoned { reason };
-                    self.note_node(name);
-                    self.notify_of_node(name, "is cordoned", &why);
+                    self.reindex_node(name);
+                    self.notify_of_node(name, "is cordoned", &detail);
                     return vec![Event::NodeChanged { node: name.clone() }];
                 }
             }
@@ -169,7 +168,7 @@ impl State {
 }
 
 /// Whether a member that ended so had begun to run.
-fn has_run(end: &MemberEnd) -> bool {
+fn has_run(end: &RankEnd) -> bool {
     matches!(
         end.kind,
         EndKind::Exited { .. }
@@ -179,6 +178,6 @@ fn has_run(end: &MemberEnd) -> bool {
     )
 }
 
-fn has_begun(member: &Member) -> bool {
-    member.phase == MemberPhase::Running || member.end.as_ref().is_some_and(has_run)
+fn has_started(member: &Rank) -> bool {
+    member.phase == RankPhase::Running || member.end.as_ref().is_some_and(has_run)
 }

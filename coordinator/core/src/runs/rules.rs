@@ -1,24 +1,28 @@
 //! Submitting, cancelling, queueing again and ending runs.
 
 use super::types::{
-    Attempt, Cancellation, EndKind, MemberEnd, Run, RunOutcome, RunPhase, StopReason,
+    Attempt, Cancellation, EndKind, RankEnd, Run, RunOutcome, RunPhase, StopReason,
 };
-use crate::state::{Event, Outcome, State, note_stoppable};
-use coordinator_admission::runs::{self, Admitted};
-use coordinator_admission::{Refusal, RefusalKind};
+use crate::state::{ApplyResult, Event, State, index_preemptible};
+use coordinator_admission::runs::{self, AdmittedRun};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{
-    CHECKPOINTS_LEVEL, Element, MemberPhase, Role, RunId, Submission, TenantName, UserName,
-    WorkloadSpec, names_tenant,
+    ArrayElement, CHECKPOINTS_LEVEL, RankPhase, Role, RunId, Submission, TenantName, UserName,
+    WorkloadSpec, has_tenant,
 };
 use std::sync::Arc;
 
 /// Attempts that the platform may lose before it says that this run cannot be kept alive here.
-const MOST_LOSSES: u32 = 10;
+const MAX_LOSSES: u32 = 10;
 
 /// The tenant of a user who has another one charged. Entries from before actors named their tenant leave it out, and
 /// are applied as they were then.
-pub(crate) fn home(actor: &str, own: &TenantName, charged: &TenantName) -> Option<TenantName> {
-    (names_tenant(actor) && own != charged).then(|| own.clone())
+pub(crate) fn home_tenant(
+    actor: &str,
+    own: &TenantName,
+    charged: &TenantName,
+) -> Option<TenantName> {
+    (has_tenant(actor) && own != charged).then(|| own.clone())
 }
 
 impl State {
@@ -29,12 +33,12 @@ impl State {
         tenant: &TenantName,
         role: Option<Role>,
         spec: WorkloadSpec,
-    ) -> Result<Admitted, Refusal> {
-        let mut admitted = runs::resolve(self.surroundings(tenant)?.asked_by(role), spec)?;
+    ) -> Result<AdmittedRun, Rejection> {
+        let mut admitted = runs::resolve(self.admission_context(tenant)?.with_role(role), spec)?;
         self.check_dependencies(&admitted.spec.after, tenant)?;
         self.check_secrets(&admitted.spec.secrets, tenant)?;
-        if let Some(refusal) = self.stopped_by(tenant, &admitted.spec) {
-            return Err(refusal);
+        if let Some(rejection) = self.budget_rejection(tenant, &admitted.spec) {
+            return Err(rejection);
         }
         let warnings = self.budget_warnings(tenant, &admitted.spec);
         admitted.warnings.extend(warnings);
@@ -48,14 +52,14 @@ impl State {
         user: &UserName,
         role: Option<Role>,
         actor: &str,
-    ) -> Outcome {
+    ) -> ApplyResult {
         let charged = spec.tenant.clone().unwrap_or_else(|| tenant.clone());
         let admitted = self.admit(&charged, role, spec.clone())?;
         let spec = Arc::new(admitted.spec);
         let warnings = admitted.warnings;
         let run = self.new_run(spec.clone(), &charged, user, None);
-        self.note_home(run, home(actor, tenant, &charged));
-        if self.file_under_awaited(Submission::Run(run), &spec) {
+        self.set_home_tenant(run, home_tenant(actor, tenant, &charged));
+        if self.register_dependent(Submission::Run(run), &spec) {
             return Ok(vec![Event::RunHeld { run, warnings }]);
         }
         self.queue(run);
@@ -72,13 +76,13 @@ impl State {
         spec: Arc<WorkloadSpec>,
         tenant: &TenantName,
         user: &UserName,
-        element: Option<Element>,
+        element: Option<ArrayElement>,
     ) -> RunId {
         let predicted_ms = self.history.predict_ms(user, &spec);
         let id = RunId(self.next_run);
         self.next_run += 1;
         if let Some(name) = &spec.launch.pipeline {
-            self.pipelines.begin(id, name);
+            self.pipelines.get_or_create(id, name);
         }
         let run = Run {
             id,
@@ -100,12 +104,12 @@ impl State {
         };
         self.live.insert(id);
         self.runs.insert(id, run);
-        self.note_start_deadline(id);
+        self.arm_start_deadline(id);
         id
     }
 
     /// Remembers the tenant of who submitted a run, where another one is charged.
-    pub(crate) fn note_home(&mut self, id: RunId, home: Option<TenantName>) {
+    pub(crate) fn set_home_tenant(&mut self, id: RunId, home: Option<TenantName>) {
         if let Some(run) = self.runs.get_mut(&id) {
             run.home = home;
         }
@@ -120,7 +124,7 @@ impl State {
     }
 
     /// Ends a run that is held or queued, without a word to anybody.
-    pub(crate) fn end_waiting(&mut self, id: RunId, cancellation: Cancellation) {
+    pub(crate) fn cancel_waiting(&mut self, id: RunId, cancellation: Cancellation) {
         self.dequeue(id);
         let time_us = self.time_us;
         let Some(run) = self.runs.get_mut(&id) else {
@@ -136,31 +140,31 @@ impl State {
 
     /// What follows from a run's end: another element of its array takes its turn, and whoever follows
     /// it or its array is told.
-    pub(crate) fn after_end(&mut self, id: RunId) -> Vec<Event> {
-        let (mut events, array) = self.settle_element(id);
-        let mut told = vec![Submission::Run(id)];
-        told.extend(array.map(Submission::Array));
-        events.extend(self.tell_followers(told));
+    pub(crate) fn on_run_ended(&mut self, id: RunId) -> Vec<Event> {
+        let (mut events, array) = self.on_element_ended(id);
+        let mut ended = vec![Submission::Run(id)];
+        ended.extend(array.map(Submission::Array));
+        events.extend(self.resolve_dependents(ended));
         events
     }
 
-    pub(crate) fn cancel(&mut self, id: RunId, by: &str, reason: Option<String>) -> Outcome {
+    pub(crate) fn cancel(&mut self, id: RunId, by: &str, reason: Option<String>) -> ApplyResult {
         let Some(run) = self.runs.get_mut(&id) else {
             return Err(unknown_run(id));
         };
         match run.phase {
-            RunPhase::Ended { .. } => Err(Refusal::new(
-                RefusalKind::Conflict,
+            RunPhase::Ended { .. } => Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("{id} has already ended"),
             )
             .hint(format!("see how with: platform runs show {id}"))),
             RunPhase::Held | RunPhase::Queued => {
                 let spec = run.spec.clone();
                 let by = by.to_owned();
-                self.end_waiting(id, Cancellation { by, reason });
-                self.forget_follower(Submission::Run(id), &spec);
+                self.cancel_waiting(id, Cancellation { by, reason });
+                self.unregister_dependent(Submission::Run(id), &spec);
                 let mut events = vec![Event::RunEnded { run: id }];
-                events.extend(self.after_end(id));
+                events.extend(self.on_run_ended(id));
                 Ok(events)
             }
             RunPhase::Active => {
@@ -174,7 +178,7 @@ impl State {
     }
 
     /// Lets somebody into a member that lives; who may is the API's to say.
-    pub(crate) fn enter(&mut self, id: RunId, member: u32) -> Outcome {
+    pub(crate) fn record_exec(&mut self, id: RunId, member: u32) -> ApplyResult {
         let Some(run) = self.runs.get(&id) else {
             return Err(unknown_run(id));
         };
@@ -183,14 +187,14 @@ impl State {
             .map_or(&[][..], |attempt| &attempt.members);
         let phase = members.get(member as usize).map(|member| member.phase);
         match phase.filter(|_| run.phase == RunPhase::Active) {
-            Some(MemberPhase::Running) => Ok(vec![Event::RunEntered { run: id }]),
-            None if run.phase == RunPhase::Active => Err(Refusal::new(
-                RefusalKind::NotFound,
+            Some(RankPhase::Running) => Ok(vec![Event::RunEntered { run: id }]),
+            None if run.phase == RunPhase::Active => Err(Rejection::new(
+                RejectionKind::NotFound,
                 format!("{id} has no member {member}"),
             )
             .allowed(format!("0 to {}", members.len().saturating_sub(1)))),
             _ => Err(
-                Refusal::new(RefusalKind::Conflict, format!("{id} does not run"))
+                Rejection::new(RejectionKind::Conflict, format!("{id} does not run"))
                     .hint(format!("see where it is with: platform runs show {id}")),
             ),
         }
@@ -206,7 +210,7 @@ impl State {
         else {
             return Vec::new();
         };
-        if attempt.is_over() || (attempt.stopping.is_some() && reason != StopReason::Cancelled) {
+        if attempt.is_ended() || (attempt.stopping.is_some() && reason != StopReason::Cancelled) {
             return Vec::new();
         }
         attempt.stopping = Some(reason);
@@ -215,14 +219,14 @@ impl State {
             && let Some(pool) = run.last_pool().cloned()
         {
             let tenant = run.tenant.clone();
-            self.note_stopping(id, &tenant, &pool, held);
+            self.mark_stopping(id, &tenant, &pool, held);
         }
-        self.note_end(id);
+        self.mark_end_time_changed(id);
         vec![Event::RunStopping { run: id }]
     }
 
     /// The last member of the last attempt has been released: the run ends, or waits again.
-    pub(crate) fn settle_attempt(&mut self, id: RunId) -> Vec<Event> {
+    pub(crate) fn finish_attempt(&mut self, id: RunId) -> Vec<Event> {
         let time_us = self.time_us;
         let retry = self.policy.retry.clone();
         let Some(run) = self.runs.get_mut(&id) else {
@@ -241,46 +245,46 @@ impl State {
         // A pipeline continues where it was, so a kill from outside costs it nothing.
         let is_killed = matches!(end.kind, EndKind::Signaled { .. }) && !end.kind.is_crash();
         let is_killed_pipeline = is_killed && self.pipelines.runs.contains_key(&id);
-        let verdict = if run.cancelled.is_some() && !end.kind.is_success() {
+        let final_outcome = if run.cancelled.is_some() && !end.kind.is_success() {
             Some(RunOutcome::Cancelled)
         } else if end.kind.is_success() {
             Some(RunOutcome::Succeeded)
         } else if matches!(stopping, Some(StopReason::Quarantined { .. })) {
             // At once elsewhere. But a program that breaks one device after the other does not get them all.
             run.losses += 1;
-            (run.losses > MOST_LOSSES).then_some(RunOutcome::Failed)
+            (run.losses > MAX_LOSSES).then_some(RunOutcome::Failed)
         } else if stopping == Some(StopReason::Stalled) {
             run.keeps_stalling().then_some(RunOutcome::Failed)
-        } else if stopping.is_some_and(|reason| reason.is_the_platforms()) {
+        } else if stopping.is_some_and(|reason| reason.is_platform_initiated()) {
             // Whatever its members said after the stop: the platform ended it, not the user.
             None
         } else if end.kind.is_loss() || end.kind == EndKind::Stopped || is_killed_pipeline {
             // A stop that neither the user nor an operator asked for is the platform's too.
             run.losses += 1;
             run.held_until_us = run
-                .waits_for_nodes_ms(&end.kind)
+                .reconnect_timeout_ms(&end.kind)
                 .map(|wait_ms| time_us.saturating_add(wait_ms.saturating_mul(1000)));
-            (run.losses > MOST_LOSSES).then_some(RunOutcome::Failed)
+            (run.losses > MAX_LOSSES).then_some(RunOutcome::Failed)
         } else {
             run.failures += 1;
             let wait_us = retry.wait_ms(run.failures).saturating_mul(1000);
             run.held_until_us = (wait_us > 0).then(|| time_us.saturating_add(wait_us));
             (run.failures > run.spec.retries).then_some(RunOutcome::Failed)
         };
-        note_stoppable(&mut self.derived.stoppable, run, false);
+        index_preemptible(&mut self.derived.preemptible, run, false);
         self.derived.active.remove(&id);
         self.derived.stopping.remove(&id);
-        match verdict {
+        match final_outcome {
             Some(outcome) => {
                 run.held_until_us = None;
-                self.history.note(run, &outcome);
+                self.history.record(run, &outcome);
                 run.phase = RunPhase::Ended {
                     outcome,
                     at_us: ended_us,
                 };
                 self.live.remove(&id);
                 let mut events = vec![Event::RunEnded { run: id }];
-                events.extend(self.after_end(id));
+                events.extend(self.on_run_ended(id));
                 events
             }
             None => {
@@ -300,7 +304,7 @@ impl State {
 /// on their broken connections, often before the loss itself is known; then a failure of the user's
 /// own making, for it explains why the others were stopped; then a stop; else success.
 /// Among equals the first in time counts, or by earlier rules the lowest rank.
-fn attempt_end(attempt: &Attempt, is_by_time: bool) -> MemberEnd {
+fn attempt_end(attempt: &Attempt, is_by_time: bool) -> RankEnd {
     let mut members: Vec<_> = attempt.members.iter().collect();
     if is_by_time {
         members.sort_by_key(|member| member.released_us);
@@ -311,13 +315,13 @@ fn attempt_end(attempt: &Attempt, is_by_time: bool) -> MemberEnd {
         .or_else(|| ends().find(|end| !end.kind.is_success() && end.kind != EndKind::Stopped))
         .or_else(|| ends().find(|end| !end.kind.is_success()))
         .cloned()
-        .unwrap_or(MemberEnd {
+        .unwrap_or(RankEnd {
             kind: EndKind::Exited { code: 0 },
             message: String::new(),
         })
 }
 
-pub(crate) fn unknown_run(id: RunId) -> Refusal {
-    Refusal::new(RefusalKind::NotFound, format!("{id} does not exist"))
+pub(crate) fn unknown_run(id: RunId) -> Rejection {
+    Rejection::new(RejectionKind::NotFound, format!("{id} does not exist"))
         .hint("see the runs with: platform runs list")
 }

@@ -2,14 +2,14 @@
 
 use core::net::IpAddr;
 use platform_spec::{
-    DeviceId, Element, Epoch, Idleness, Justification, MemberPhase, NodeName, PoolName, RunId,
+    ArrayElement, DeviceId, Epoch, Idleness, Justification, NodeName, PoolName, RankPhase, RunId,
     TenantName, UserName, WorkloadSpec,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The longest that a run which gives way is left to save its work: somebody waits for its devices.
-const LONGEST_STOP_WARNING_MS: u64 = 300_000;
+const MAX_STOP_WARNING_MS: u64 = 300_000;
 
 /// One execution, from queue to end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub struct Run {
     pub predicted_ms: Option<u64>,
     /// Its part in an array; absent: it is none's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub element: Option<Box<Element>>,
+    pub element: Option<Box<ArrayElement>>,
     /// Why its devices may idle, as somebody said last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub justification: Option<Box<Justification>>,
@@ -114,9 +114,9 @@ pub struct Attempt {
     /// Why its members are being stopped.
     pub stopping: Option<StopReason>,
     /// How it ended: the first end that was not a success, else success.
-    pub end: Option<MemberEnd>,
+    pub end: Option<RankEnd>,
     /// By rank.
-    pub members: Vec<Member>,
+    pub members: Vec<Rank>,
     /// What of its devices was above its tenant's quota when they were granted, in thousandths: a
     /// recorded borrow.
     #[serde(default)]
@@ -186,7 +186,7 @@ pub enum StopReason {
 
 impl StopReason {
     /// The run that this one was stopped for.
-    pub fn claimant(&self) -> Option<RunId> {
+    pub fn preemptor(&self) -> Option<RunId> {
         match self {
             Self::Preempted { claimant }
             | Self::Reclaimed { claimant }
@@ -204,14 +204,14 @@ impl StopReason {
 
     /// Whether the platform needs what it holds, or keeps it from it: it goes on elsewhere, and nothing is counted
     /// against it.
-    pub fn is_the_platforms(&self) -> bool {
-        matches!(self, Self::Evicted | Self::Quarantined { .. }) || self.claimant().is_some()
+    pub fn is_platform_initiated(&self) -> bool {
+        matches!(self, Self::Evicted | Self::Quarantined { .. }) || self.preemptor().is_some()
     }
 }
 
 /// One member of an attempt, on one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Member {
+pub struct Rank {
     /// Where.
     pub node: NodeName,
     /// What it was granted; empty for a run without devices.
@@ -221,13 +221,13 @@ pub struct Member {
     /// Memory reserved, MiB.
     pub memory_mib: u64,
     /// Where it is.
-    pub phase: MemberPhase,
+    pub phase: RankPhase,
     /// What the node is doing while it prepares.
     pub detail: Option<String>,
     /// How caps are enforced, as the node says.
     pub enforcement: Option<String>,
     /// How it ended.
-    pub end: Option<MemberEnd>,
+    pub end: Option<RankEnd>,
     /// Until when it held its share.
     pub released_us: Option<u64>,
     /// When that became known, where it was later: its share came back then.
@@ -260,12 +260,12 @@ pub struct DeviceGrant {
     pub price_per_gpu_hour_micro: u64,
     /// Prices that came into effect while it was held, in order of time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub later_prices: Vec<PriceFrom>,
+    pub later_prices: Vec<GrantPriceChange>,
 }
 
 /// How a member ended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MemberEnd {
+pub struct RankEnd {
     /// What happened.
     pub kind: EndKind,
     /// In words, when there is more to say.
@@ -331,7 +331,7 @@ impl EndKind {
 
 impl Run {
     /// The tenant of who submitted it.
-    pub fn users_tenant(&self) -> &TenantName {
+    pub fn submitter_tenant(&self) -> &TenantName {
         self.home.as_ref().unwrap_or(&self.tenant)
     }
 
@@ -346,17 +346,17 @@ impl Run {
         let mut members = self.last_attempt().into_iter().flat_map(|one| &one.members);
         match self.spec.warning {
             Some(warning)
-                if self.may_save_before_it_stops()
-                    && members.all(|member| member.phase != MemberPhase::Ended) =>
+                if self.can_checkpoint_before_stop()
+                    && members.all(|member| member.phase != RankPhase::Ended) =>
             {
-                warning.before_ms.min(LONGEST_STOP_WARNING_MS)
+                warning.before_ms.min(MAX_STOP_WARNING_MS)
             }
             _ => 0,
         }
     }
 
     /// Whether it is stopped for something that can wait until its work is saved.
-    pub fn may_save_before_it_stops(&self) -> bool {
+    pub fn can_checkpoint_before_stop(&self) -> bool {
         self.spec.warning.is_some()
             && self.cancelled.is_none()
             && matches!(
@@ -411,7 +411,7 @@ impl Run {
     }
 
     /// Whether it is alive, may be preempted, and has not been told to stop.
-    pub fn is_stoppable(&self) -> bool {
+    pub fn can_be_preempted(&self) -> bool {
         self.spec.preemptible && self.phase == RunPhase::Active && self.stop_reason().is_none()
     }
 
@@ -425,11 +425,11 @@ impl Run {
     }
 
     /// The members of its last attempt that have not ended.
-    pub fn live_members(&self) -> impl Iterator<Item = &Member> {
+    pub fn live_ranks(&self) -> impl Iterator<Item = &Rank> {
         self.last_attempt()
             .into_iter()
             .flat_map(|attempt| &attempt.members)
-            .filter(|member| member.phase != MemberPhase::Ended)
+            .filter(|member| member.phase != RankPhase::Ended)
     }
 
     /// Thousandths of devices that it holds now: less than it asked for once members of a gang have
@@ -461,7 +461,7 @@ impl Run {
     }
 
     /// When its latest wait for devices began.
-    pub fn waits_since_us(&self) -> u64 {
+    pub fn waiting_since_us(&self) -> u64 {
         let mut latest_first = self.attempts.iter().rev();
         let ended_us = latest_first.find_map(|attempt| attempt.ended_us);
         ended_us.unwrap_or(self.submitted_us)
@@ -487,7 +487,7 @@ impl Run {
     }
 }
 
-impl Member {
+impl Rank {
     /// Memory that it was granted of all its devices, MiB.
     pub fn gpu_memory_mib(&self) -> u64 {
         self.devices.iter().map(|grant| grant.memory_mib).sum()
@@ -505,7 +505,7 @@ impl Attempt {
     pub(crate) fn live_grants(&self) -> impl Iterator<Item = &DeviceGrant> {
         self.members
             .iter()
-            .filter(|member| member.phase != MemberPhase::Ended)
+            .filter(|member| member.phase != RankPhase::Ended)
             .flat_map(|member| &member.devices)
     }
 
@@ -517,16 +517,16 @@ impl Attempt {
     }
 
     /// Every member has ended.
-    pub fn is_over(&self) -> bool {
+    pub fn is_ended(&self) -> bool {
         self.members
             .iter()
-            .all(|member| member.phase == MemberPhase::Ended)
+            .all(|member| member.phase == RankPhase::Ended)
     }
 }
 
 /// A price that a grant is charged from a moment on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PriceFrom {
+pub struct GrantPriceChange {
     /// When, in microseconds since 1970.
     pub from_us: u64,
     /// For each GPU-hour, in millionths of the currency.

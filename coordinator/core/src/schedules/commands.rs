@@ -3,10 +3,10 @@
 //! Each of the leader's commands names what the leader saw, and does nothing if that is out of date. So it is safe to propose
 //! one twice, or from two leaders.
 
-use super::types::{DataCheck, Due, Schedule, ScheduleKey, SchedulePause};
-use crate::audit::{Record, of_spec};
-use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind, ensure};
+use super::types::{DataCheck, Schedule, ScheduleKey, SchedulePause, ScheduledStart};
+use crate::audit::{Record, spec_record};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
+use coordinator_admission::{Rejection, RejectionKind, ensure};
 use platform_spec::{
     INTEGRITY_LEVEL, LEADER, Missed, ModelName, Overlap, PEOPLE_LEVEL, PIPELINES_LEVEL, Role,
     RunId, TenantName, Triggers, UserName, WorkloadSpec, check_function_name, user_actor,
@@ -15,15 +15,15 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Schedules of one tenant. The end of each of its runs looks at all of them.
-const MOST_SCHEDULES: usize = 1_000;
+const MAX_SCHEDULES: usize = 1_000;
 /// Failures in a row that a schedule may be allowed.
-const MOST_FAILURES: u32 = 1_000;
+const MAX_FAILURES: u32 = 1_000;
 /// Models whose alerts one schedule may wait for.
-const MOST_ALERTS: usize = 100;
+const MAX_ALERTS: usize = 100;
 /// Shortest time between two checks of data.
-const SHORTEST_CHECK_MS: u64 = 1_000;
+const MIN_CHECK_INTERVAL_MS: u64 = 1_000;
 /// Longest reason for a pause, in bytes.
-const LONGEST_REASON: usize = 4_096;
+const MAX_REASON_BYTES: usize = 4_096;
 
 /// Create a schedule, or replace its run and its triggers. The caller becomes its owner, and a pause ends.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -44,16 +44,16 @@ pub struct SetSchedule {
 
 impl SetSchedule {
     /// The schedule that this command would make, or why it is refused.
-    pub fn admitted(&self, state: &State, now_us: u64) -> Result<Schedule, Refusal> {
+    pub fn admit(&self, state: &State, now_us: u64) -> Result<Schedule, Rejection> {
         self.check_triggers(state)?;
-        let known = state.schedule(&self.key).ok();
+        let existing = state.schedule(&self.key).ok();
         let count = state
             .schedules
             .get(&self.key.tenant)
             .map_or(0, BTreeMap::len);
-        ensure(known.is_some() || count < MOST_SCHEDULES, || {
-            Refusal::refused(format!("tenant {} has {count} schedules", self.key.tenant))
-                .allowed(format!("at most {MOST_SCHEDULES}"))
+        ensure(existing.is_some() || count < MAX_SCHEDULES, || {
+            Rejection::refused(format!("tenant {} has {count} schedules", self.key.tenant))
+                .allowed(format!("at most {MAX_SCHEDULES}"))
         })?;
         let mut schedule = Schedule {
             spec: WorkloadSpec {
@@ -73,68 +73,65 @@ impl SetSchedule {
             failures: 0,
             history: VecDeque::new(),
         };
-        let check = schedule.check_run(self.key.name.as_str());
+        let check = schedule.data_check_spec(self.key.name.as_str());
         for spec in check.into_iter().chain([schedule.spec.clone()]) {
             state.admit(&self.key.tenant, Some(self.role), spec)?;
         }
-        let Some(known) = known.cloned() else {
+        let Some(existing) = existing.cloned() else {
             return Ok(schedule);
         };
         let address = |triggers: &Triggers| triggers.data.as_ref().map(|data| data.address.clone());
-        if address(&known.triggers) == address(&self.triggers) {
+        if address(&existing.triggers) == address(&self.triggers) {
             schedule.check = DataCheck {
                 failures: 0,
-                ..known.check
+                ..existing.check
             };
         }
-        schedule.former_owners = known.former_owners;
+        schedule.former_owners = existing.former_owners;
         schedule
             .former_owners
-            .insert((known.owner, known.owners_tenant));
-        schedule.due = known.due;
-        schedule.current = known.current;
-        schedule.history = known.history;
+            .insert((existing.owner, existing.owners_tenant));
+        schedule.due = existing.due;
+        schedule.current = existing.current;
+        schedule.history = existing.history;
         Ok(schedule)
     }
 
-    fn check_triggers(&self, state: &State) -> Result<(), Refusal> {
+    fn check_triggers(&self, state: &State) -> Result<(), Rejection> {
         let triggers = &*self.triggers;
-        let has_one = triggers.cron.is_some() || triggers.data.is_some();
+        let has_trigger = triggers.cron.is_some() || triggers.data.is_some();
         ensure(
-            has_one || triggers.after_pipeline.is_some() || !triggers.alerts.is_empty(),
+            has_trigger || triggers.after_pipeline.is_some() || !triggers.alerts.is_empty(),
             || {
-                Refusal::invalid("nothing would start the schedule")
+                Rejection::invalid("nothing would start the schedule")
                     .allowed("--cron, --on-change, --on-alert or --after-pipeline")
             },
         )?;
-        ensure(
-            (1..=MOST_FAILURES).contains(&triggers.most_failures),
-            || {
-                Refusal::invalid(format!(
-                    "{} failures in a row are asked for",
-                    triggers.most_failures
-                ))
-                .allowed(format!("1 to {MOST_FAILURES}"))
-            },
-        )?;
-        let every_ms = triggers
+        ensure((1..=MAX_FAILURES).contains(&triggers.most_failures), || {
+            Rejection::invalid(format!(
+                "{} failures in a row are asked for",
+                triggers.most_failures
+            ))
+            .allowed(format!("1 to {MAX_FAILURES}"))
+        })?;
+        let interval_ms = triggers
             .data
             .as_ref()
             .map_or(u64::MAX, |data| data.every_ms);
-        ensure(every_ms >= SHORTEST_CHECK_MS, || {
-            Refusal::invalid(format!("the data is to be checked every {every_ms} ms"))
+        ensure(interval_ms >= MIN_CHECK_INTERVAL_MS, || {
+            Rejection::invalid(format!("the data is to be checked every {interval_ms} ms"))
                 .allowed("at most once a second")
         })?;
         ensure(self.spec.after.is_empty(), || {
-            Refusal::invalid("a schedule cannot wait for one certain run")
+            Rejection::invalid("a schedule cannot wait for one certain run")
                 .hint("to follow each run of a pipeline: --after-pipeline NAME")
         })?;
-        ensure(triggers.alerts.len() <= MOST_ALERTS, || {
-            Refusal::invalid(format!(
+        ensure(triggers.alerts.len() <= MAX_ALERTS, || {
+            Rejection::invalid(format!(
                 "alerts of {} models are asked for",
                 triggers.alerts.len()
             ))
-            .allowed(format!("at most {MOST_ALERTS}"))
+            .allowed(format!("at most {MAX_ALERTS}"))
         })?;
         for model in &triggers.alerts {
             let deployment = ModelName::new(model)
@@ -144,33 +141,33 @@ impl SetSchedule {
                 deployment.is_some_and(|one| one.tenant == self.key.tenant),
                 || {
                     let message = format!("tenant {} has not deployed {model:?}", self.key.tenant);
-                    Refusal::new(RefusalKind::NotFound, message)
+                    Rejection::new(RejectionKind::NotFound, message)
                         .hint("deploy it first; see what is served with: platform deployments list")
                 },
             )?;
         }
-        self.check_chain(state)
+        self.check_cycle(state)
     }
 
     /// Refuses a schedule that would start itself again through the pipelines that follow it.
-    fn check_chain(&self, state: &State) -> Result<(), Refusal> {
+    fn check_cycle(&self, state: &State) -> Result<(), Rejection> {
         let Some(first) = &self.triggers.after_pipeline else {
             return Ok(());
         };
         check_function_name(first)
-            .map_err(|(wrong, allowed)| Refusal::invalid(wrong).allowed(allowed))?;
+            .map_err(|(message, allowed)| Rejection::invalid(message).allowed(allowed))?;
         let others = state.schedules.get(&self.key.tenant).into_iter().flatten();
         let others = others
             .filter(|(name, _)| **name != self.key.name)
             .map(|(_, one)| one);
-        let mut before = BTreeSet::new();
-        let mut open = vec![first];
-        while let Some(pipeline) = open.pop() {
-            if before.insert(pipeline) {
+        let mut upstream = BTreeSet::new();
+        let mut pending = vec![first];
+        while let Some(pipeline) = pending.pop() {
+            if upstream.insert(pipeline) {
                 let starters = others
                     .clone()
                     .filter(|one| one.spec.launch.pipeline.as_ref() == Some(pipeline));
-                open.extend(starters.filter_map(|one| one.triggers.after_pipeline.as_ref()));
+                pending.extend(starters.filter_map(|one| one.triggers.after_pipeline.as_ref()));
             }
         }
         match self
@@ -178,9 +175,9 @@ impl SetSchedule {
             .launch
             .pipeline
             .as_ref()
-            .filter(|own| before.contains(own))
+            .filter(|own| upstream.contains(own))
         {
-            Some(own) => Err(Refusal::refused(format!(
+            Some(own) => Err(Rejection::refused(format!(
                 "{own} would start itself again and again, by way of {first}"
             ))),
             None => Ok(()),
@@ -188,13 +185,13 @@ impl SetSchedule {
     }
 }
 
-impl Applied for SetSchedule {
+impl CommandHandler for SetSchedule {
     fn feature_level(&self) -> u32 {
         PIPELINES_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        let schedule = self.admitted(state, state.time_us)?;
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        let schedule = self.admit(state, state.time_us)?;
         let schedules = state.schedules.entry(self.key.tenant.clone()).or_default();
         schedules.insert(self.key.name.clone(), schedule);
         Ok(vec![Event::ScheduleChanged])
@@ -210,7 +207,7 @@ impl Applied for SetSchedule {
             data: None,
             ..(*self.triggers).clone()
         };
-        of_spec(&self.spec, &self.key.tenant, &self.user, Some(self.role))
+        spec_record(&self.spec, &self.key.tenant, &self.user, Some(self.role))
             .with("source", &self.spec.source_sha256)
             .with("triggers", &triggers)
             .with(
@@ -229,7 +226,7 @@ pub enum ScheduleChange {
         /// Why.
         reason: Option<String>,
     },
-    /// Pause it for the reason of [`State::must_pause`]. Refused if that no longer holds: somebody may have resumed or taken
+    /// Pause it for the reason of [`State::auto_pause_reason`]. Refused if that no longer holds: somebody may have resumed or taken
     /// over the schedule since the leader looked.
     PauseIfUnable,
     /// End a pause. Times that have passed meanwhile are not made up for.
@@ -267,16 +264,16 @@ impl ChangeSchedule {
         }
     }
 
-    fn conflict(&self, why: &str) -> Refusal {
-        Refusal::new(
-            RefusalKind::Conflict,
-            format!("schedule {} {why}", self.key.name),
+    fn conflict(&self, reason: &str) -> Rejection {
+        Rejection::new(
+            RejectionKind::Conflict,
+            format!("schedule {} {reason}", self.key.name),
         )
     }
 }
 
 fn pause(schedule: &mut Schedule, actor: &str, reason: Option<String>) {
-    schedule.drop_due("the schedule was paused");
+    schedule.drop_pending("the schedule was paused");
     let by = actor.to_owned();
     schedule.paused = Some(SchedulePause { by, reason });
 }
@@ -289,7 +286,7 @@ fn resume(schedule: &mut Schedule, now_us: u64) {
     }
 }
 
-impl Applied for ChangeSchedule {
+impl CommandHandler for ChangeSchedule {
     fn feature_level(&self) -> u32 {
         match self.change {
             ScheduleChange::PauseIfUnable => PEOPLE_LEVEL,
@@ -297,11 +294,13 @@ impl Applied for ChangeSchedule {
         }
     }
 
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         let (now_us, name) = (state.time_us, &self.key.name);
-        let access = state.owners_role(state.schedule(&self.key)?, now_us);
-        let inability = match self.change {
-            ScheduleChange::PauseIfUnable => state.must_pause(state.schedule(&self.key)?, now_us),
+        let access = state.owner_role(state.schedule(&self.key)?, now_us);
+        let pause_reason = match self.change {
+            ScheduleChange::PauseIfUnable => {
+                state.auto_pause_reason(state.schedule(&self.key)?, now_us)
+            }
             _ => None,
         };
         let schedule = state.schedule_mut(&self.key)?;
@@ -310,21 +309,21 @@ impl Applied for ChangeSchedule {
                 ensure(
                     reason
                         .as_ref()
-                        .is_none_or(|text| text.len() <= LONGEST_REASON),
+                        .is_none_or(|text| text.len() <= MAX_REASON_BYTES),
                     || {
-                        Refusal::invalid("the reason is too long")
-                            .allowed(format!("{LONGEST_REASON} bytes"))
+                        Rejection::invalid("the reason is too long")
+                            .allowed(format!("{MAX_REASON_BYTES} bytes"))
                     },
                 )?;
                 pause(schedule, actor, reason.clone());
             }
             ScheduleChange::PauseIfUnable => {
-                let reason = inability.ok_or_else(|| self.conflict("can run again"))?;
+                let reason = pause_reason.ok_or_else(|| self.conflict("can run again"))?;
                 pause(schedule, actor, Some(reason));
             }
             ScheduleChange::Resume => {
-                access.map_err(|why| {
-                    self.conflict(&format!("cannot run: {why}")).hint(format!(
+                access.map_err(|error| {
+                    self.conflict(&format!("cannot run: {error}")).hint(format!(
                         "an administrator of the team can: platform schedule take-over {name}"
                     ))
                 })?;
@@ -335,7 +334,7 @@ impl Applied for ChangeSchedule {
                     self.conflict("is paused")
                         .hint(format!("platform schedule resume {name}"))
                 })?;
-                schedule.enqueue(Due {
+                schedule.enqueue(ScheduledStart {
                     at_us: now_us,
                     cause: format!("started by {actor}"),
                 });
@@ -365,7 +364,7 @@ impl Applied for ChangeSchedule {
         match &self.change {
             ScheduleChange::Pause { reason } => record.with("reason", reason),
             ScheduleChange::PauseIfUnable => {
-                let reason = schedule.and_then(|one| state.must_pause(one, state.time_us));
+                let reason = schedule.and_then(|one| state.auto_pause_reason(one, state.time_us));
                 record.with("reason", &reason)
             }
             _ => record,
@@ -399,12 +398,12 @@ pub struct NoteTimes {
     pub punctual_us: Option<u64>,
 }
 
-impl Applied for NoteTimes {
+impl CommandHandler for NoteTimes {
     fn feature_level(&self) -> u32 {
         PIPELINES_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let rules = state.rules();
         let schedule = state.schedule_mut(&self.key)?;
         let is_current = schedule.handled_us == self.after_us && schedule.paused.is_none();
@@ -413,27 +412,29 @@ impl Applied for NoteTimes {
         else {
             return Ok(Vec::new());
         };
-        let made_up_for = match cron.missed {
+        let catch_up_count = match cron.missed {
             Missed::All => self.missed_us.len(),
             Missed::Once if self.punctual_us.is_none() => 1,
             Missed::Once | Missed::Skip => 0,
         };
         let runs_all = cron.missed == Missed::All && rules >= INTEGRITY_LEVEL;
         schedule.handled_us = last_us;
-        let due = |at_us: u64, cause: &str| Due {
+        let due = |at_us: u64, cause: &str| ScheduledStart {
             at_us,
             cause: cause.to_owned(),
         };
-        let (skipped, run) = self.missed_us.split_at(self.missed_us.len() - made_up_for);
+        let (skipped, run) = self
+            .missed_us
+            .split_at(self.missed_us.len() - catch_up_count);
         for at_us in skipped {
-            schedule.note(due(*at_us, MISSED), Err("skipped".to_owned()));
+            schedule.record(due(*at_us, MISSED), Err("skipped".to_owned()));
         }
         for at_us in run {
             schedule.enqueue(due(*at_us, MISSED));
         }
         match self.punctual_us.map(|at_us| due(at_us, "cron time")) {
             // Making up for missed times must not cost the one that was not missed.
-            Some(Due { at_us, .. }) if runs_all && is_catching_up(schedule) => {
+            Some(ScheduledStart { at_us, .. }) if runs_all && is_catching_up(schedule) => {
                 schedule.enqueue(due(at_us, DURING_CATCH_UP))
             }
             Some(due) if !run.is_empty() => schedule.enqueue(due),
@@ -460,14 +461,14 @@ pub struct StartScheduled {
     /// Schedule.
     pub key: ScheduleKey,
     /// The start.
-    pub due: Due,
+    pub due: ScheduledStart,
     /// Its time in the schedule's zone, as RFC 3339.
     pub local_time: String,
 }
 
 impl State {
     /// The start that a schedule can make now. With a run under way, that is one which replaces it.
-    pub fn startable<'a>(&self, schedule: &'a Schedule) -> Option<&'a Due> {
+    pub fn next_start<'a>(&self, schedule: &'a Schedule) -> Option<&'a ScheduledStart> {
         let current = schedule.current.and_then(|run| self.runs.get(&run));
         let replaces = schedule.triggers.overlap == Overlap::Replace
             && schedule
@@ -481,7 +482,7 @@ impl State {
 
     /// Whether a schedule may submit runs.
     fn is_active(&self, schedule: &Schedule) -> bool {
-        schedule.paused.is_none() && self.must_pause(schedule, self.time_us).is_none()
+        schedule.paused.is_none() && self.auto_pause_reason(schedule, self.time_us).is_none()
     }
 
     /// Submits a run in the name of a schedule's owner, and says what became of it.
@@ -491,8 +492,8 @@ impl State {
         spec: &WorkloadSpec,
         events: &mut Vec<Event>,
     ) -> Result<RunId, String> {
-        let schedule = self.schedule(key).map_err(|unknown| unknown.message)?;
-        let role = self.owners_role(schedule, self.time_us)?;
+        let schedule = self.schedule(key).map_err(|error| error.message)?;
+        let role = self.owner_role(schedule, self.time_us)?;
         let (user, tenant) = (schedule.owner.clone(), schedule.owners_tenant.clone());
         let run = RunId(self.next_run);
         let submitted = self.submit(
@@ -502,7 +503,7 @@ impl State {
             Some(role),
             &user_actor(&user, &tenant),
         );
-        events.extend(submitted.map_err(|refusal| format!("refused: {}", refusal.message))?);
+        events.extend(submitted.map_err(|rejection| format!("refused: {}", rejection.message))?);
         Ok(run)
     }
 }
@@ -516,14 +517,14 @@ fn run_or_schedule(events: &[Event], key: &ScheduleKey) -> String {
     run.unwrap_or_else(|| key.to_string())
 }
 
-impl Applied for StartScheduled {
+impl CommandHandler for StartScheduled {
     fn feature_level(&self) -> u32 {
         PIPELINES_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let schedule = state.schedule(&self.key)?;
-        if !state.is_active(schedule) || state.startable(schedule) != Some(&self.due) {
+        if !state.is_active(schedule) || state.next_start(schedule) != Some(&self.due) {
             return Ok(Vec::new());
         }
         if let Some(run) = schedule.current {
@@ -531,7 +532,7 @@ impl Applied for StartScheduled {
             let reason = format!("replaced by a later start of schedule {}", self.key.name);
             return state.cancel(run, LEADER, Some(reason));
         }
-        let spec = schedule.run_at(&self.local_time);
+        let spec = schedule.run_spec(&self.local_time);
         let mut events = vec![Event::ScheduleChanged];
         let run = state.submit_scheduled(&self.key, &spec, &mut events);
         if let Some(pipeline) = run
@@ -545,7 +546,7 @@ impl Applied for StartScheduled {
         schedule.due.pop_front();
         schedule.current = run.as_ref().ok().copied();
         schedule.failures += u32::from(run.is_err());
-        schedule.note(self.due.clone(), run);
+        schedule.record(self.due.clone(), run);
         Ok(events)
     }
 
@@ -575,18 +576,18 @@ pub struct CheckData {
     pub key: ScheduleKey,
 }
 
-impl Applied for CheckData {
+impl CommandHandler for CheckData {
     fn feature_level(&self) -> u32 {
         PIPELINES_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let now_us = state.time_us;
         let schedule = state.schedule(&self.key)?;
-        let is_wanted = state.is_active(schedule) && schedule.wants_check(now_us);
+        let is_due = state.is_active(schedule) && schedule.is_check_due(now_us);
         let Some(spec) = schedule
-            .check_run(self.key.name.as_str())
-            .filter(|_| is_wanted)
+            .data_check_spec(self.key.name.as_str())
+            .filter(|_| is_due)
         else {
             return Ok(Vec::new());
         };
@@ -599,8 +600,8 @@ impl Applied for CheckData {
         if run.is_err() {
             schedule.check.failures += 1;
             let cause = "check of the data".to_owned();
-            schedule.note(
-                Due {
+            schedule.record(
+                ScheduledStart {
                     at_us: now_us,
                     cause,
                 },
@@ -630,29 +631,29 @@ pub struct NoteFingerprint {
     pub fingerprint: Option<String>,
 }
 
-impl Applied for NoteFingerprint {
+impl CommandHandler for NoteFingerprint {
     fn feature_level(&self) -> u32 {
         PIPELINES_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let at_us = state.time_us;
         let schedule = state.schedule_mut(&self.key)?;
         if !schedule.check.is_open || schedule.check.run != Some(self.run) {
             return Ok(Vec::new());
         }
         schedule.check.is_open = false;
-        let Some(found) = &self.fingerprint else {
+        let Some(fingerprint) = &self.fingerprint else {
             schedule.check.failures += 1;
             return Ok(vec![Event::ScheduleChanged]);
         };
         schedule.check.failures = 0;
         // A change that cannot start a run now is left for the next check to find.
-        if schedule.paused.is_none() && !schedule.would_refuse() {
-            let known = schedule.check.fingerprint.replace(found.clone());
-            if known.is_some_and(|known| known != *found) {
+        if schedule.paused.is_none() && !schedule.would_reject() {
+            let existing = schedule.check.fingerprint.replace(fingerprint.clone());
+            if existing.is_some_and(|existing| existing != *fingerprint) {
                 let cause = "the data has changed".to_owned();
-                schedule.trigger(Due { at_us, cause });
+                schedule.trigger(ScheduledStart { at_us, cause });
             }
         }
         Ok(vec![Event::ScheduleChanged])

@@ -3,28 +3,28 @@
 //! Whatever triggers a schedule only adds a start to its queue. The leader then proposes that start as a command of its
 //! own, so each run has its audit entry, and a new leader neither repeats nor loses one.
 
-use super::types::{Due, MOST_DUE, Schedule, ScheduleKey};
+use super::types::{MAX_PENDING_STARTS, Schedule, ScheduleKey, ScheduledStart};
 use crate::runs::{RunOutcome, RunPhase};
 use crate::state::State;
-use coordinator_admission::Refusal;
+use coordinator_admission::Rejection;
 use platform_spec::{LEADER, ModelName, Overlap, PEOPLE_LEVEL, Role, RunId, TenantName, UserName};
 use std::collections::BTreeMap;
 
 impl Schedule {
     /// Adds a start, as the overlap rule says. A paused schedule ignores it.
-    pub(super) fn trigger(&mut self, due: Due) {
+    pub(super) fn trigger(&mut self, due: ScheduledStart) {
         if self.paused.is_some() {
             return;
         }
         match self.triggers.overlap {
-            Overlap::Refuse if self.would_refuse() => {
+            Overlap::Refuse if self.would_reject() => {
                 let busy = self
                     .current
                     .map_or("another start".to_owned(), |run| run.to_string());
-                self.note(due, Err(format!("refused: {busy} had not ended")));
+                self.record(due, Err(format!("refused: {busy} had not ended")));
             }
             Overlap::Replace => {
-                self.drop_due("replaced by a later start");
+                self.drop_pending("replaced by a later start");
                 self.enqueue(due);
             }
             Overlap::Refuse | Overlap::Queue => self.enqueue(due),
@@ -32,16 +32,19 @@ impl Schedule {
     }
 
     /// Adds a start behind all others.
-    pub(crate) fn enqueue(&mut self, due: Due) {
-        match self.due.len() < MOST_DUE {
+    pub(crate) fn enqueue(&mut self, due: ScheduledStart) {
+        match self.due.len() < MAX_PENDING_STARTS {
             true => self.due.push_back(due),
-            false => self.note(due, Err(format!("refused: {MOST_DUE} starts were waiting"))),
+            false => self.record(
+                due,
+                Err(format!("refused: {MAX_PENDING_STARTS} starts were waiting")),
+            ),
         }
     }
 
-    pub(crate) fn drop_due(&mut self, why: &str) {
+    pub(crate) fn drop_pending(&mut self, reason: &str) {
         while let Some(due) = self.due.pop_front() {
-            self.note(due, Err(why.to_owned()));
+            self.record(due, Err(reason.to_owned()));
         }
     }
 }
@@ -58,44 +61,44 @@ impl State {
     }
 
     /// One schedule.
-    pub fn schedule(&self, key: &ScheduleKey) -> Result<&Schedule, Refusal> {
+    pub fn schedule(&self, key: &ScheduleKey) -> Result<&Schedule, Rejection> {
         let schedule = self
             .schedules
             .get(&key.tenant)
             .and_then(|all| all.get(&key.name));
-        schedule.ok_or_else(|| key.unknown())
+        schedule.ok_or_else(|| key.not_found())
     }
 
-    pub(crate) fn schedule_mut(&mut self, key: &ScheduleKey) -> Result<&mut Schedule, Refusal> {
+    pub(crate) fn schedule_mut(&mut self, key: &ScheduleKey) -> Result<&mut Schedule, Rejection> {
         let schedule = self
             .schedules
             .get_mut(&key.tenant)
             .and_then(|all| all.get_mut(&key.name));
-        schedule.ok_or_else(|| key.unknown())
+        schedule.ok_or_else(|| key.not_found())
     }
 
     /// The role with which a schedule's owner may submit at this time, or why they may not.
-    pub fn owners_role(&self, schedule: &Schedule, now_us: u64) -> Result<Role, String> {
+    pub fn owner_role(&self, schedule: &Schedule, now_us: u64) -> Result<Role, String> {
         let (owner, home) = (&schedule.owner, &schedule.owners_tenant);
-        let needed = match schedule.spec.tenant.as_ref() {
+        let required = match schedule.spec.tenant.as_ref() {
             Some(tenant) if tenant != home => Role::PlatformAdmin,
             _ => Role::Member,
         };
         // By earlier rules a platform administrator of another tenant did not count as the owner.
-        let counts = self.rules() >= PEOPLE_LEVEL || self.has_user(owner, home);
+        let is_eligible = self.rules() >= PEOPLE_LEVEL || self.has_user(owner, home);
         self.role_of(owner, home, now_us)
-            .filter(|role| counts && role.includes(needed))
+            .filter(|role| is_eligible && role.includes(required))
             .ok_or_else(|| format!("its owner {} has no access any more", schedule.owner))
     }
 
     /// Why a schedule has to pause itself.
-    pub fn must_pause(&self, schedule: &Schedule, now_us: u64) -> Option<String> {
-        let no_access = self.owners_role(schedule, now_us).err();
-        no_access.or_else(|| schedule.failed_too_often())
+    pub fn auto_pause_reason(&self, schedule: &Schedule, now_us: u64) -> Option<String> {
+        let no_access = self.owner_role(schedule, now_us).err();
+        no_access.or_else(|| schedule.failure_limit_reason())
     }
 
     /// Whether a run was started by a schedule that this user once owned.
-    pub fn is_of_former_schedule(
+    pub fn is_former_schedule_owner(
         &self,
         run: RunId,
         user: &UserName,
@@ -109,7 +112,7 @@ impl State {
     }
 
     /// Counts the failure of a schedule's run, and triggers the schedules that follow a pipeline.
-    pub(crate) fn tell_schedules_of_end(&mut self, id: RunId) {
+    pub(crate) fn update_schedules_on_end(&mut self, id: RunId) {
         let Some(run) = self.runs.get(&id) else {
             return;
         };
@@ -131,7 +134,7 @@ impl State {
             } else if let Some(name) = succeeded
                 && schedule.triggers.after_pipeline.as_ref() == Some(name)
             {
-                schedule.trigger(Due {
+                schedule.trigger(ScheduledStart {
                     at_us: self.time_us,
                     cause: format!("{name} succeeded in {id}"),
                 });
@@ -153,7 +156,7 @@ impl State {
                 .iter()
                 .any(|one| one == model.as_str())
             {
-                schedule.trigger(Due {
+                schedule.trigger(ScheduledStart {
                     at_us: self.time_us,
                     cause: cause.to_owned(),
                 });
@@ -162,9 +165,13 @@ impl State {
     }
 
     /// What needs somebody's attention, in the tenants that `sees` accepts.
-    pub fn alerts(&self, sees: &dyn Fn(&TenantName) -> bool) -> Vec<Alert> {
+    pub fn alerts(&self, is_visible: &dyn Fn(&TenantName) -> bool) -> Vec<Alert> {
         let mut alerts = Vec::new();
-        for deployment in self.deployments.values().filter(|one| sees(&one.tenant)) {
+        for deployment in self
+            .deployments
+            .values()
+            .filter(|one| is_visible(&one.tenant))
+        {
             let Some(release) = deployment
                 .production
                 .and_then(|one| deployment.releases.get(&one))
@@ -172,25 +179,25 @@ impl State {
                 continue;
             };
             let found = [
-                ("drift", release.drift_words()),
-                ("accuracy", release.accuracy_words()),
+                ("drift", release.drift_alert()),
+                ("accuracy", release.accuracy_alert()),
             ];
-            alerts.extend(found.into_iter().filter_map(|(kind, words)| {
+            alerts.extend(found.into_iter().filter_map(|(kind, message)| {
                 Some(Alert {
                     kind,
                     tenant: deployment.tenant.clone(),
                     subject: deployment.model.to_string(),
                     owner: release.by.clone(),
-                    words: words?,
+                    message: message?,
                 })
             }));
         }
-        for (key, schedule) in self.schedules().filter(|(key, _)| sees(&key.tenant)) {
+        for (key, schedule) in self.schedules().filter(|(key, _)| is_visible(&key.tenant)) {
             if let Some(pause) = schedule.paused.as_ref().filter(|pause| pause.by == LEADER) {
                 let reason = pause.reason.as_deref().unwrap_or_default();
                 alerts.push(Alert {
                     kind: "schedule",
-                    words: format!("schedule {} has paused itself: {reason}", key.name),
+                    message: format!("schedule {} has paused itself: {reason}", key.name),
                     subject: key.name.to_string(),
                     tenant: key.tenant,
                     owner: schedule.owner.clone(),
@@ -213,5 +220,5 @@ pub struct Alert {
     /// Who deployed the model, or owns the schedule.
     pub owner: UserName,
     /// What is wrong.
-    pub words: String,
+    pub message: String,
 }

@@ -1,19 +1,19 @@
 //! Schedules: runs that start by themselves.
 
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Overlap, RunId, ScheduleName, TenantName, Triggers, UserName, WorkloadSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 /// Starts that may wait for the run before them: six weeks of an hourly schedule.
-pub const MOST_DUE: usize = 1_000;
+pub const MAX_PENDING_STARTS: usize = 1_000;
 /// Entries that the history of a schedule keeps. The audit log has the older ones.
-const MOST_HISTORY: usize = 50;
+const MAX_HISTORY: usize = 50;
 /// The tag by which the run that checks data tells what it found.
 pub const FINGERPRINT_TAG: &str = "data.fingerprint";
 /// A check that hangs must not end all further checks.
-const CHECK_LIMIT_MS: u64 = 3_600_000;
+const CHECK_TIMEOUT_MS: u64 = 3_600_000;
 /// Python module that the run of a check executes.
 pub const CHECK_MODULE: &str = "engineersofai_platform.pipelines.check";
 
@@ -37,7 +37,7 @@ pub struct Schedule {
     /// The state of its data trigger.
     pub check: DataCheck,
     /// Starts that wait for the run before them, oldest first.
-    pub due: VecDeque<Due>,
+    pub due: VecDeque<ScheduledStart>,
     /// Its run, until that has ended.
     pub current: Option<RunId>,
     /// Runs in a row that failed or were refused.
@@ -72,7 +72,7 @@ pub struct DataCheck {
 
 /// A reason to start a schedule's run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Due {
+pub struct ScheduledStart {
     /// The time for which it runs.
     pub at_us: u64,
     /// Why, for people.
@@ -83,19 +83,19 @@ pub struct Due {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ScheduleEntry {
     /// The start.
-    pub due: Due,
+    pub due: ScheduledStart,
     /// Its run, or why there is none.
     pub run: Result<RunId, String>,
 }
 
 impl Schedule {
     /// Whether a start would be refused, because a run is under way or about to start.
-    pub fn would_refuse(&self) -> bool {
+    pub fn would_reject(&self) -> bool {
         self.triggers.overlap == Overlap::Refuse && (self.current.is_some() || !self.due.is_empty())
     }
 
     /// Whether its data is to be checked now.
-    pub fn wants_check(&self, now_us: u64) -> bool {
+    pub fn is_check_due(&self, now_us: u64) -> bool {
         let is_due = self.triggers.data.as_ref().is_some_and(|data| {
             now_us
                 >= self
@@ -103,31 +103,34 @@ impl Schedule {
                     .began_us
                     .saturating_add(data.every_ms.saturating_mul(1000))
         });
-        is_due && !self.check.is_open && !self.would_refuse()
+        is_due && !self.check.is_open && !self.would_reject()
     }
 
     /// Why it has to pause, if it has failed too often.
-    pub fn failed_too_often(&self) -> Option<String> {
-        let most = self.triggers.most_failures;
-        if self.failures >= most {
+    pub fn failure_limit_reason(&self) -> Option<String> {
+        let limit = self.triggers.most_failures;
+        if self.failures >= limit {
             let last = self
                 .history
                 .iter()
                 .rev()
                 .find_map(|entry| entry.run.as_ref().ok());
-            let refusal = self
+            let rejection = self
                 .history
                 .back()
                 .and_then(|entry| entry.run.as_ref().err());
-            let last = refusal
+            let last = rejection
                 .cloned()
                 .or_else(|| last.map(|run| format!("see {run}")));
             let last = last.unwrap_or_default();
-            return Some(format!("its last {} failed: {last}", counted(most, "run")));
+            return Some(format!(
+                "its last {} failed: {last}",
+                pluralize(limit, "run")
+            ));
         }
         let see = self.check.run.map(|run| format!(": see {run}"));
-        (self.check.failures >= most).then(|| {
-            let checks = counted(most, "check");
+        (self.check.failures >= limit).then(|| {
+            let checks = pluralize(limit, "check");
             format!(
                 "its last {checks} of the data failed{}",
                 see.unwrap_or_default()
@@ -136,17 +139,17 @@ impl Schedule {
     }
 
     /// Adds to the history.
-    pub fn note(&mut self, due: Due, run: Result<RunId, String>) {
-        if self.history.len() == MOST_HISTORY {
+    pub fn record(&mut self, due: ScheduledStart, run: Result<RunId, String>) {
+        if self.history.len() == MAX_HISTORY {
             self.history.pop_front();
         }
         self.history.push_back(ScheduleEntry { due, run });
     }
 
     /// The run for a start. `local_time` is its time in the schedule's zone, as RFC 3339.
-    pub fn run_at(&self, local_time: &str) -> WorkloadSpec {
+    pub fn run_spec(&self, local_time: &str) -> WorkloadSpec {
         let date = local_time.split('T').next().unwrap_or_default();
-        let fill = |word: &String| word.replace("{date}", date).replace("{time}", local_time);
+        let fill = |arg: &String| arg.replace("{date}", date).replace("{time}", local_time);
         WorkloadSpec {
             command: self.spec.command.iter().map(fill).collect(),
             ..self.spec.clone()
@@ -155,19 +158,19 @@ impl Schedule {
 
     /// The run that takes the fingerprint of its data. It has the packages and secrets of the schedule's run, and no
     /// devices.
-    pub fn check_run(&self, name: &str) -> Option<WorkloadSpec> {
+    pub fn data_check_spec(&self, name: &str) -> Option<WorkloadSpec> {
         let address = &self.triggers.data.as_ref()?.address;
         let command = ["python", "-m", CHECK_MODULE, address];
         Some(WorkloadSpec {
             name: format!("check data of {name}"),
             command: command.map(str::to_owned).into(),
-            time_limit_ms: Some(CHECK_LIMIT_MS),
-            ..self.spec.companion()
+            time_limit_ms: Some(CHECK_TIMEOUT_MS),
+            ..self.spec.helper_spec()
         })
     }
 }
 
-fn counted(count: u32, noun: &str) -> String {
+fn pluralize(count: u32, noun: &str) -> String {
     match count {
         1 => noun.to_owned(),
         _ => format!("{count} {noun}s"),
@@ -194,8 +197,9 @@ impl fmt::Display for ScheduleKey {
 
 impl ScheduleKey {
     /// The refusal for a schedule that does not exist.
-    pub fn unknown(&self) -> Refusal {
+    pub fn not_found(&self) -> Rejection {
         let message = format!("tenant {} has no schedule {}", self.tenant, self.name);
-        Refusal::new(RefusalKind::NotFound, message).hint("see them with: platform schedule list")
+        Rejection::new(RejectionKind::NotFound, message)
+            .hint("see them with: platform schedule list")
     }
 }

@@ -1,6 +1,6 @@
 //! Commands that set and remove secrets.
 
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{SECRETS_LEVEL, TenantName};
 use serde::{Deserialize, Serialize};
 
@@ -15,12 +15,12 @@ pub struct SetSecret {
     pub sealed: Vec<u8>,
 }
 
-impl Applied for SetSecret {
+impl CommandHandler for SetSecret {
     fn feature_level(&self) -> u32 {
         SECRETS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         state.set_secret(&self.tenant, &self.name, &self.sealed, actor)
     }
 
@@ -38,12 +38,12 @@ pub struct RemoveSecret {
     pub name: String,
 }
 
-impl Applied for RemoveSecret {
+impl CommandHandler for RemoveSecret {
     fn feature_level(&self) -> u32 {
         SECRETS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.remove_secret(&self.tenant, &self.name)
     }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The longest value: a certificate with its chain, a service account's key file.
-pub const LONGEST_SECRET_BYTES: usize = 32 * 1024;
+pub const MAX_SECRET_BYTES: usize = 32 * 1024;
 
 /// The grammar of a secret's name, in words.
 pub const SECRET_NAME_GRAMMAR: &str =
@@ -13,11 +13,11 @@ pub const SECRET_NAME_GRAMMAR: &str =
 
 /// Whether `text` may name a secret: it is the name of a file, and often that of a variable.
 pub fn is_secret_name(text: &str) -> bool {
-    let is_good = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.".contains(byte);
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.".contains(byte);
     let bytes = text.as_bytes();
     bytes.first().is_some_and(u8::is_ascii_alphabetic)
         && bytes.len() <= 128
-        && bytes.iter().all(is_good)
+        && bytes.iter().all(is_allowed)
 }
 
 /// A secret as the state keeps it.
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_named_like_a_variable_or_a_file_that_stays_in_its_folder() {
+    fn secret_names_are_safe_file_names() {
         for good in ["HF_TOKEN", "s3.key", "a", "wandb-key"] {
             assert!(is_secret_name(good), "{good}");
         }

@@ -1,7 +1,7 @@
 //! Commands that set a pool or the policy.
 
 use crate::audit::{Record, changes};
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{
     DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, HealthPolicy, PACKAGE_INDEXES_LEVEL, PEOPLE_LEVEL, Policy,
     PoolName, PoolOrder,
@@ -25,8 +25,8 @@ pub struct SetPool {
     pub must_exist: Option<bool>,
 }
 
-impl Applied for SetPool {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for SetPool {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.set_pool(self)
     }
 
@@ -49,9 +49,9 @@ pub struct SetPolicy {
     pub policy: Box<Policy>,
 }
 
-impl Applied for SetPolicy {
+impl CommandHandler for SetPolicy {
     fn feature_level(&self) -> u32 {
-        let own = if !self.policy.time_zone.is_utc() || !self.policy.finance.is_default() {
+        let level = if !self.policy.time_zone.is_utc() || !self.policy.finance.is_default() {
             PEOPLE_LEVEL
         } else if !self.policy.package_indexes.is_empty() {
             PACKAGE_INDEXES_LEVEL
@@ -62,10 +62,10 @@ impl Applied for SetPolicy {
         } else {
             1
         };
-        own.max(self.policy.runs.feature_level())
+        level.max(self.policy.runs.feature_level())
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.set_policy(&self.policy)
     }
 

@@ -3,39 +3,39 @@
 use super::commands::SetPool;
 use crate::costs::validation;
 use crate::idle::check_idle_policy;
-use crate::state::{Event, Outcome, State};
+use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::runs::{self, priorities, unknown_pool};
-use coordinator_admission::{Refusal, RefusalKind, ensure, releases};
+use coordinator_admission::{Rejection, RejectionKind, ensure, releases};
 use platform_spec::{Policy, Pool, ScheduledPrice, is_name};
 use std::collections::BTreeMap;
 
-const LONGEST_DESCRIPTION: usize = 500;
+const MAX_DESCRIPTION_BYTES: usize = 500;
 /// A day: a run that may hold borrowed devices for longer than that has taken them.
-const LONGEST_MINIMUM_RUN_MS: u64 = 24 * 3_600 * 1000;
+const MAX_MINIMUM_RUN_MS: u64 = 24 * 3_600 * 1000;
 /// 30 days: a run that waits for longer than that is not helped by devices that are kept.
-const LONGEST_RESERVATION_AFTER_MS: u64 = 30 * 24 * 3_600 * 1000;
+const MAX_RESERVATION_AFTER_MS: u64 = 30 * 24 * 3_600 * 1000;
 /// A year: what was used before that is history.
-const LONGEST_HALF_LIFE_MS: u64 = 365 * 24 * 3_600 * 1000;
+const MAX_HALF_LIFE_MS: u64 = 365 * 24 * 3_600 * 1000;
 /// What is forgotten within a minute is not remembered.
-const SHORTEST_HALF_LIFE_MS: u64 = 60 * 1000;
+const MIN_HALF_LIFE_MS: u64 = 60 * 1000;
 /// A day: a run that waits longer is submitted again.
-const LONGEST_RETRY_WAIT_MS: u64 = 24 * 3_600 * 1000;
+const MAX_RETRY_WAIT_MS: u64 = 24 * 3_600 * 1000;
 /// Taken for the smallest device while none has joined: the largest of today have 288 GB.
-const LARGEST_DEVICE_MIB: u64 = 288 * 1024;
+const MAX_DEVICE_MIB: u64 = 288 * 1024;
 
 /// An order that lets a run wait for longer than a year has no bound.
-const LONGEST_AGE_BOUND_MS: u64 = 365 * 24 * 3_600 * 1000;
-const SHORTEST_AGE_BOUND_MS: u64 = 1000;
+const MAX_AGE_BOUND_MS: u64 = 365 * 24 * 3_600 * 1000;
+const MIN_AGE_BOUND_MS: u64 = 1000;
 
 impl State {
-    pub(super) fn set_pool(&mut self, change: &SetPool) -> Outcome {
+    pub(super) fn set_pool(&mut self, change: &SetPool) -> ApplyResult {
         let name = &change.pool;
         let exists = self.pools.contains_key(name);
         match change.must_exist {
             Some(true) if !exists => return Err(unknown_pool(name.as_str(), &self.pools)),
             Some(false) if exists => {
-                return Err(Refusal::new(
-                    RefusalKind::Conflict,
+                return Err(Rejection::new(
+                    RejectionKind::Conflict,
                     format!("pool {name} exists already"),
                 )
                 .hint(format!("change it with: platform pools set {name}")));
@@ -43,17 +43,17 @@ impl State {
             _ => {}
         }
         if let Some(text) = &change.description
-            && (text.len() > LONGEST_DESCRIPTION || text.chars().any(char::is_control))
+            && (text.len() > MAX_DESCRIPTION_BYTES || text.chars().any(char::is_control))
         {
-            return Err(Refusal::invalid(
+            return Err(Rejection::invalid(
                 "the description is too long or holds control characters",
             )
-            .allowed(format!("up to {LONGEST_DESCRIPTION} bytes of text")));
+            .allowed(format!("up to {MAX_DESCRIPTION_BYTES} bytes of text")));
         }
         if let Some(bound_ms) = change.age_bound_ms
-            && !(SHORTEST_AGE_BOUND_MS..=LONGEST_AGE_BOUND_MS).contains(&bound_ms)
+            && !(MIN_AGE_BOUND_MS..=MAX_AGE_BOUND_MS).contains(&bound_ms)
         {
-            return Err(Refusal::invalid(format!(
+            return Err(Rejection::invalid(format!(
                 "an age bound of {} s is out of range",
                 bound_ms / 1000
             ))
@@ -71,22 +71,22 @@ impl State {
         pool.order = change.order.unwrap_or(pool.order);
         pool.age_bound_ms = change.age_bound_ms.unwrap_or(pool.age_bound_ms);
         if before != (pool.order, pool.age_bound_ms) {
-            self.order_anew(name);
+            self.reorder_pool(name);
         }
         Ok(vec![Event::SettingsChanged])
     }
 
-    pub(super) fn set_policy(&mut self, policy: &Policy) -> Outcome {
+    pub(super) fn set_policy(&mut self, policy: &Policy) -> ApplyResult {
         let scheduled_prices = self.check_policy(policy)?;
-        self.pace_recent(policy.fair_share_half_life_ms);
-        let is_new_calendar = self.policy.time_zone != policy.time_zone;
+        self.change_half_life(policy.fair_share_half_life_ms);
+        let zone_changed = self.policy.time_zone != policy.time_zone;
         self.policy = Policy {
             version: self.policy.version + 1,
             scheduled_prices,
             ..policy.clone()
         };
-        self.charge_live_grants(self.time_us);
-        if is_new_calendar {
+        self.reprice_live_grants(self.time_us);
+        if zone_changed {
             self.recount_budgets(|_| true);
         }
         self.recount_memory();
@@ -95,10 +95,10 @@ impl State {
 
     /// Whether a policy may take the place of the one in force, with its prices to come in order; the same check answers a
     /// dry run.
-    pub fn check_policy(&self, policy: &Policy) -> Result<Vec<ScheduledPrice>, Refusal> {
+    pub fn check_policy(&self, policy: &Policy) -> Result<Vec<ScheduledPrice>, Rejection> {
         if policy.version != self.policy.version {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!(
                     "the change is of policy version {}, and version {} is in force",
                     policy.version, self.policy.version
@@ -108,7 +108,7 @@ impl State {
         }
         for key in policy.required_tags.keys() {
             ensure(is_name(key), || {
-                Refusal::invalid(format!("tag key {key:?} is not valid")).allowed(
+                Rejection::invalid(format!("tag key {key:?} is not valid")).allowed(
                     "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
                 )
             })?;
@@ -117,20 +117,22 @@ impl State {
             let stem = pattern.strip_suffix('*').unwrap_or(pattern);
             pattern == "*" || is_name(stem)
         };
-        for (caps, of_all) in [
+        for (caps, suffix) in [
             (&policy.gpu_memory_caps_mib, ""),
             (&policy.gpu_memory_cap_sums_mib, " in sum"),
         ] {
             for (pattern, cap) in caps {
                 ensure(is_pattern(pattern) && *cap > 0, || {
-                    let wrong = format!("GPU-memory cap {pattern}={cap} MiB{of_all} is not valid");
-                    Refusal::invalid(wrong).allowed("a model name or prefix*, and more than 0 MiB")
+                    let message =
+                        format!("GPU-memory cap {pattern}={cap} MiB{suffix} is not valid");
+                    Rejection::invalid(message)
+                        .allowed("a model name or prefix*, and more than 0 MiB")
                 })?;
             }
         }
         for pattern in policy.health.responses.keys() {
             ensure(is_pattern(pattern), || {
-                Refusal::invalid(format!("{pattern:?} names no fault"))
+                Rejection::invalid(format!("{pattern:?} names no fault"))
                     .allowed("a fault as in platform nodes show, or prefix*")
             })?;
         }
@@ -138,41 +140,41 @@ impl State {
         let currency = &policy.currency;
         let is_code = currency.len() == 3 && currency.bytes().all(|byte| byte.is_ascii_uppercase());
         ensure(is_code, || {
-            Refusal::invalid(format!("currency {currency:?} is not valid"))
+            Rejection::invalid(format!("currency {currency:?} is not valid"))
                 .allowed("three capital letters, as in EUR")
         })?;
-        ensure(policy.minimum_run_ms <= LONGEST_MINIMUM_RUN_MS, || {
+        ensure(policy.minimum_run_ms <= MAX_MINIMUM_RUN_MS, || {
             let seconds = policy.minimum_run_ms / 1000;
-            let wrong =
+            let message =
                 format!("a minimum run time of {seconds} s before preemption is out of range");
-            Refusal::invalid(wrong).allowed("0 s to 24 h")
+            Rejection::invalid(message).allowed("0 s to 24 h")
         })?;
         ensure(
-            policy.reservation_after_ms <= LONGEST_RESERVATION_AFTER_MS,
+            policy.reservation_after_ms <= MAX_RESERVATION_AFTER_MS,
             || {
                 let seconds = policy.reservation_after_ms / 1000;
-                let wrong =
+                let message =
                     format!("a wait of {seconds} s before devices are kept is out of range");
-                Refusal::invalid(wrong).allowed("0 s to 30 d")
+                Rejection::invalid(message).allowed("0 s to 30 d")
             },
         )?;
         let half_life_ms = policy.fair_share_half_life_ms;
-        let half_lives_ms = SHORTEST_HALF_LIFE_MS..=LONGEST_HALF_LIFE_MS;
+        let half_lives_ms = MIN_HALF_LIFE_MS..=MAX_HALF_LIFE_MS;
         ensure(
             half_life_ms == 0 || half_lives_ms.contains(&half_life_ms),
             || {
-                let wrong = format!(
+                let message = format!(
                     "a half-life of {half_life_ms} ms for what tenants held is out of range"
                 );
-                Refusal::invalid(wrong)
+                Rejection::invalid(message)
                     .allowed("1 min to 365 d, or 0 to count only what is held now")
             },
         )?;
         let scheduled_prices = self.check_scheduled_prices(policy)?;
         let retry = &policy.retry;
-        let waits_ms = retry.first_wait_ms..=LONGEST_RETRY_WAIT_MS;
+        let waits_ms = retry.first_wait_ms..=MAX_RETRY_WAIT_MS;
         ensure(waits_ms.contains(&retry.longest_wait_ms), || {
-            Refusal::invalid(format!(
+            Rejection::invalid(format!(
                 "a wait of {} ms, at the longest {} ms, before a retry is out of range",
                 retry.first_wait_ms, retry.longest_wait_ms
             ))
@@ -188,28 +190,28 @@ impl State {
         let mut indexes = policy.package_indexes.iter();
         indexes.try_for_each(|(packages, url)| runs::check_package_index(packages, url))?;
         let runs = policy.runs.check();
-        runs.map_err(|(wrong, allowed)| Refusal::invalid(wrong).allowed(allowed))?;
+        runs.map_err(|(message, allowed)| Rejection::invalid(message).allowed(allowed))?;
         Ok(scheduled_prices)
     }
 
     /// A reserve leaves at least half of the smallest device. One that is in force stays, whatever joined since.
-    fn check_gpu_memory_reserve(&self, reserve_mib: u64) -> Result<(), Refusal> {
-        let makes = self.makes().values().flat_map(BTreeMap::keys);
-        let smallest_mib = makes
-            .flat_map(|make| &make.devices)
+    fn check_gpu_memory_reserve(&self, reserve_mib: u64) -> Result<(), Rejection> {
+        let node_types = self.node_types().values().flat_map(BTreeMap::keys);
+        let smallest_mib = node_types
+            .flat_map(|node_type| &node_type.devices)
             .map(|device| device.memory_mib)
             .filter(|memory_mib| *memory_mib > 0)
             .min()
-            .unwrap_or(LARGEST_DEVICE_MIB);
-        let most_mib = smallest_mib / 2;
-        if reserve_mib == self.policy.gpu_memory_reserve_mib || reserve_mib <= most_mib {
+            .unwrap_or(MAX_DEVICE_MIB);
+        let max_mib = smallest_mib / 2;
+        if reserve_mib == self.policy.gpu_memory_reserve_mib || reserve_mib <= max_mib {
             return Ok(());
         }
-        Err(Refusal::invalid(format!(
+        Err(Rejection::invalid(format!(
             "a reserve of {reserve_mib} MiB of each shared GPU's memory is out of range"
         ))
         .allowed(format!(
-            "0 to {most_mib}M, half of what the smallest GPU has"
+            "0 to {max_mib}M, half of what the smallest GPU has"
         )))
     }
 }

@@ -2,13 +2,13 @@
 
 use super::types::Profile;
 use crate::audit::{Record, changes};
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{PEOPLE_LEVEL, SignOnSettings, UserName};
 use serde::{Deserialize, Serialize};
 
 /// Set the provider and the mapping of groups, or turn sign-on off.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct SetSignOn {
+pub struct SetSso {
     /// The version of the policy that was read. These settings count as part of it.
     pub policy_version: u64,
     /// The new settings. Absent: off.
@@ -17,13 +17,13 @@ pub struct SetSignOn {
     pub sealed_secret: Option<Vec<u8>>,
 }
 
-impl Applied for SetSignOn {
+impl CommandHandler for SetSso {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.set_sign_on(self)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.set_sso(self)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -31,9 +31,9 @@ impl Applied for SetSignOn {
     }
 
     fn record(&self, before: &State) -> Record {
-        let is_new = before.sealed_client_secret() != self.sealed_secret.as_deref();
+        let is_new = before.encrypted_client_secret() != self.sealed_secret.as_deref();
         let off = SignOnSettings::default();
-        let old = before.sign_on_settings().unwrap_or(&off);
+        let old = before.sso_settings().unwrap_or(&off);
         changes(old, self.settings.as_deref().unwrap_or(&off))
             .with("client_secret", &is_new.then_some("changed"))
     }
@@ -41,7 +41,7 @@ impl Applied for SetSignOn {
 
 /// The provider has authenticated a person, who gets a token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct SignOn {
+pub struct SsoLogin {
     /// The provider.
     pub issuer: String,
     /// What it says about the person.
@@ -56,13 +56,13 @@ pub struct SignOn {
     pub hash: String,
 }
 
-impl Applied for SignOn {
+impl CommandHandler for SsoLogin {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
-        state.sign_on(self)
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.sso_login(self)
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -70,16 +70,16 @@ impl Applied for SignOn {
     }
 
     fn record(&self, before: &State) -> Record {
-        let user = before.name_for(&self.profile.subject, &self.suggested_name);
-        of_access(before, &self.profile)
+        let user = before.sso_user_name(&self.profile.subject, &self.suggested_name);
+        access_record(before, &self.profile)
             .with("user", &user.ok())
             .with("provider_subject", &self.profile.subject)
     }
 }
 
 /// The tenant and role that a profile gives, and the group that gives them.
-fn of_access(state: &State, profile: &Profile) -> Record {
-    let settings = state.sign_on_settings().ok();
+fn access_record(state: &State, profile: &Profile) -> Record {
+    let settings = state.sso_settings().ok();
     match settings.and_then(|settings| settings.rule_for(&profile.groups)) {
         Some(rule) => Record::default()
             .with("group", &rule.group)
@@ -102,12 +102,12 @@ pub struct RenewAccount {
     pub sealed_refresh: Option<Vec<u8>>,
 }
 
-impl Applied for RenewAccount {
+impl CommandHandler for RenewAccount {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.renew_account(self)
     }
 
@@ -117,7 +117,7 @@ impl Applied for RenewAccount {
 
     fn record(&self, before: &State) -> Record {
         let profile = self.profile.as_ref();
-        profile.map_or_else(Record::default, |profile| of_access(before, profile))
+        profile.map_or_else(Record::default, |profile| access_record(before, profile))
     }
 }
 
@@ -132,12 +132,12 @@ pub struct EndAccess {
     pub reason: Option<String>,
 }
 
-impl Applied for EndAccess {
+impl CommandHandler for EndAccess {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.end_access(&self.user, self.confirmed_us)
     }
 
@@ -159,12 +159,12 @@ pub struct LinkAccount {
     pub subject: String,
 }
 
-impl Applied for LinkAccount {
+impl CommandHandler for LinkAccount {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.link_account(self)
     }
 

@@ -3,37 +3,37 @@
 //! The user name of an account is unique across tenants, because a change of groups can move its owner to any tenant.
 //! So every token with that name belongs to the account, and ends with its access.
 
-use super::commands::{LinkAccount, RenewAccount, SetSignOn, SignOn};
+use super::commands::{LinkAccount, RenewAccount, SetSso, SsoLogin};
 use super::types::{Account, Profile};
 use crate::access::Token;
-use crate::state::{Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind, ensure};
+use crate::state::{ApplyResult, Event, State};
+use coordinator_admission::{Rejection, RejectionKind, ensure};
 use platform_spec::{Role, SignOnSettings, TenantName, UserName, without_tenant};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_US: u64 = 24 * 3_600 * 1_000_000;
 /// After this a person signs on again, so that a token on a forgotten machine does not live for ever.
-const SESSION_US: u64 = 30 * DAY_US;
+const SESSION_TTL_US: u64 = 30 * DAY_US;
 /// How long schedules and runs keep the role of an owner whom the provider has neither confirmed nor refused. Other users'
 /// tokens last as long by default.
-const UNCONFIRMED_US: u64 = 90 * DAY_US;
+const UNCONFIRMED_TTL_US: u64 = 90 * DAY_US;
 /// Tokens from sign-ons that one person holds at a time. A further sign-on removes the oldest.
-const MOST_SESSIONS: usize = 50;
-const MOST_GROUP_RULES: usize = 1_000;
+const MAX_SESSIONS: usize = 50;
+const MAX_GROUP_RULES: usize = 1_000;
 /// OpenID Connect allows no longer subject, and no provider has longer names of groups or claims.
-const LONGEST_NAME_BYTES: usize = 255;
-const SHORTEST_TOKEN_LIFE_MS: u64 = 2_000;
-const LONGEST_TOKEN_LIFE_MS: u64 = 24 * 3_600 * 1000;
+const MAX_NAME_BYTES: usize = 255;
+const MIN_TOKEN_TTL_MS: u64 = 2_000;
+const MAX_TOKEN_TTL_MS: u64 = 24 * 3_600 * 1000;
 
 impl Account {
     /// Whether the person's access includes what this token allows.
     fn covers(&self, token: &Token) -> bool {
         let in_tenant = self.tenant == token.tenant || self.role == Role::PlatformAdmin;
-        let needed = match token.role {
+        let required = match token.role {
             Role::Invitation => Role::TenantAdmin,
             role => role,
         };
-        self.active && in_tenant && self.role.includes(needed)
+        self.active && in_tenant && self.role.includes(required)
     }
 
     fn confirm(&mut self, profile: &Profile, now_us: u64) {
@@ -44,16 +44,16 @@ impl Account {
     }
 }
 
-fn check_name(what: &str, text: &str) -> Result<(), Refusal> {
-    let fits = (1..=LONGEST_NAME_BYTES).contains(&text.len());
+fn check_name(label: &str, text: &str) -> Result<(), Rejection> {
+    let fits = (1..=MAX_NAME_BYTES).contains(&text.len());
     ensure(fits && !text.chars().any(char::is_control), || {
-        Refusal::invalid(format!("{what} {text:?} is not valid"))
-            .allowed(format!("1 to {LONGEST_NAME_BYTES} bytes of text"))
+        Rejection::invalid(format!("{label} {text:?} is not valid"))
+            .allowed(format!("1 to {MAX_NAME_BYTES} bytes of text"))
     })
 }
 
-fn conflict(message: String) -> Refusal {
-    Refusal::new(RefusalKind::Conflict, message)
+fn conflict(message: String) -> Rejection {
+    Rejection::new(RejectionKind::Conflict, message)
 }
 
 impl State {
@@ -63,15 +63,18 @@ impl State {
     }
 
     /// The account with this user name.
-    pub fn account(&self, user: &UserName) -> Result<&Account, Refusal> {
+    pub fn account(&self, user: &UserName) -> Result<&Account, Rejection> {
         self.directory.accounts.get(user).ok_or_else(|| {
-            Refusal::new(RefusalKind::NotFound, format!("{user} has never signed on"))
-                .hint("see who has with: platform sso accounts")
+            Rejection::new(
+                RejectionKind::NotFound,
+                format!("{user} has never signed on"),
+            )
+            .hint("see who has with: platform sso accounts")
         })
     }
 
     /// The settings of sign-on, unless it is off.
-    pub fn sign_on_settings(&self) -> Result<&SignOnSettings, Refusal> {
+    pub fn sso_settings(&self) -> Result<&SignOnSettings, Rejection> {
         self.directory.settings.as_ref().ok_or_else(|| {
             conflict("this platform has no sign-on provider".to_owned())
                 .hint("a platform administrator sets one with: platform sso set")
@@ -79,7 +82,7 @@ impl State {
     }
 
     /// The client secret, sealed.
-    pub fn sealed_client_secret(&self) -> Option<&[u8]> {
+    pub fn encrypted_client_secret(&self) -> Option<&[u8]> {
         self.directory.sealed_secret.as_deref()
     }
 
@@ -90,20 +93,20 @@ impl State {
 
     /// The role of a user in a tenant, for what acts in their name while they are absent: runs and schedules.
     pub fn role_of(&self, user: &UserName, tenant: &TenantName, now_us: u64) -> Option<Role> {
-        self.role_by(user, tenant, now_us, &|token| self.is_valid(token, now_us))
+        self.role_with_filter(user, tenant, now_us, &|token| self.is_valid(token, now_us))
     }
 
     /// The role of a user by their account, or else by those of their tokens that `counts` accepts.
-    pub(crate) fn role_by(
+    pub(crate) fn role_with_filter(
         &self,
         user: &UserName,
         tenant: &TenantName,
         now_us: u64,
-        counts: &dyn Fn(&Token) -> bool,
+        accept: &dyn Fn(&Token) -> bool,
     ) -> Option<Role> {
         // The account decides and not its tokens, which are short and expire while the provider is unreachable.
         if let Some(account) = self.directory.accounts.get(user) {
-            let is_current = now_us < account.confirmed_us.saturating_add(UNCONFIRMED_US);
+            let is_current = now_us < account.confirmed_us.saturating_add(UNCONFIRMED_TTL_US);
             let in_tenant = account.tenant == *tenant || account.role == Role::PlatformAdmin;
             return (account.active && is_current && in_tenant).then_some(account.role);
         }
@@ -113,7 +116,7 @@ impl State {
             true => token.tenant == *tenant,
             false => token.role == Role::PlatformAdmin,
         });
-        let valid = tokens.filter(|token| counts(token));
+        let valid = tokens.filter(|token| accept(token));
         valid.map(|token| token.role).max()
     }
 
@@ -125,14 +128,14 @@ impl State {
     /// The tokens with this user name in all tenants, valid or not.
     pub fn tokens_of<'a>(&'a self, user: &'a UserName) -> impl Iterator<Item = &'a Token> {
         let tokens = self.tokens.values();
-        tokens.filter(move |token| token.user == *user && token.role.is_a_users())
+        tokens.filter(move |token| token.user == *user && token.role.is_user_role())
     }
 
     /// Refuses a token in the name of an account that would allow more than the provider's groups do.
-    pub(crate) fn check_token_of_account(&self, token: &Token) -> Result<(), Refusal> {
+    pub(crate) fn check_account_token(&self, token: &Token) -> Result<(), Rejection> {
         let user = &token.user;
         // The token in the coordinator's own folder has no end. It is the way in when sign-on is broken.
-        if !token.role.is_a_users() || token.expires_us.is_none() {
+        if !token.role.is_user_role() || token.expires_us.is_none() {
             return Ok(());
         }
         let account = self.directory.accounts.get(user);
@@ -148,7 +151,7 @@ impl State {
     }
 
     /// Whether the settings may be changed like this. A dry run uses the same check.
-    pub fn check_sign_on(&self, change: &SetSignOn) -> Result<(), Refusal> {
+    pub fn check_sso(&self, change: &SetSso) -> Result<(), Rejection> {
         ensure(change.policy_version == self.policy.version, || {
             conflict(format!("the policy is at version {}", self.policy.version))
                 .hint("look again with: platform sso show")
@@ -161,37 +164,37 @@ impl State {
         check_name("claim", &settings.groups_claim)?;
         check_name("scopes", &format!("openid {}", settings.scopes.join(" ")))?;
         check_name("parameter", &format!("prompt={}", settings.prompt))?;
-        let life_ms = settings.token_life_ms;
-        let lives = SHORTEST_TOKEN_LIFE_MS..=LONGEST_TOKEN_LIFE_MS;
-        ensure(lives.contains(&life_ms), || {
-            let seconds = life_ms / 1000;
-            Refusal::invalid(format!("a token life of {seconds} s is out of range"))
+        let ttl_ms = settings.token_life_ms;
+        let range = MIN_TOKEN_TTL_MS..=MAX_TOKEN_TTL_MS;
+        ensure(range.contains(&ttl_ms), || {
+            let seconds = ttl_ms / 1000;
+            Rejection::invalid(format!("a token life of {seconds} s is out of range"))
                 .allowed("2 s to 24 h")
         })?;
         let rules = settings.groups.len();
-        ensure((1..=MOST_GROUP_RULES).contains(&rules), || {
-            Refusal::invalid(format!("{rules} groups are mapped"))
-                .allowed(format!("1 to {MOST_GROUP_RULES}"))
+        ensure((1..=MAX_GROUP_RULES).contains(&rules), || {
+            Rejection::invalid(format!("{rules} groups are mapped"))
+                .allowed(format!("1 to {MAX_GROUP_RULES}"))
                 .hint("map one with: --group GROUP=TENANT:ROLE")
         })?;
-        for (place, rule) in settings.groups.iter().enumerate() {
+        for (index, rule) in settings.groups.iter().enumerate() {
             let group = &rule.group;
             check_name("group", group)?;
-            self.surroundings(&rule.tenant)?;
-            ensure(rule.role.is_a_users(), || {
-                Refusal::invalid(format!("role {} is not for people", rule.role.as_str()))
+            self.admission_context(&rule.tenant)?;
+            ensure(rule.role.is_user_role(), || {
+                Rejection::invalid(format!("role {} is not for people", rule.role.as_str()))
                     .allowed("viewer, member, tenant-admin, platform-admin")
             })?;
-            let mut earlier = settings.groups[..place].iter();
+            let mut earlier = settings.groups[..index].iter();
             ensure(earlier.all(|other| other.group != *group), || {
-                Refusal::invalid(format!("group {group:?} is mapped twice"))
+                Rejection::invalid(format!("group {group:?} is mapped twice"))
             })?;
         }
         Ok(())
     }
 
-    pub(super) fn set_sign_on(&mut self, change: &SetSignOn) -> Outcome {
-        self.check_sign_on(change)?;
+    pub(super) fn set_sso(&mut self, change: &SetSso) -> ApplyResult {
+        self.check_sso(change)?;
         let before = self.directory.settings.as_ref().map(|one| &one.issuer);
         if before != change.settings.as_ref().map(|one| &one.issuer) {
             self.directory.links.clear();
@@ -202,13 +205,17 @@ impl State {
         let active = self.accounts().filter(|account| account.active);
         let users: Vec<UserName> = active.map(|account| account.user.clone()).collect();
         for user in &users {
-            self.align_tokens(user);
+            self.sync_tokens(user);
         }
         Ok(vec![Event::SettingsChanged])
     }
 
     /// The user name for a subject: the one that they have, or else the one that the provider suggests, if it is free.
-    pub(super) fn name_for(&self, subject: &str, suggested: &str) -> Result<UserName, Refusal> {
+    pub(super) fn sso_user_name(
+        &self,
+        subject: &str,
+        suggested: &str,
+    ) -> Result<UserName, Rejection> {
         if let Some(user) = self.directory.user_of(subject) {
             return Ok(user.clone());
         }
@@ -216,7 +223,7 @@ impl State {
             "a platform administrator can assign a name to your subject {subject:?}: platform sso link USER SUBJECT"
         );
         let user = UserName::new(suggested).map_err(|error| {
-            Refusal::refused(error.to_string())
+            Rejection::refused(error.to_string())
                 .allowed(error.allowed)
                 .hint(&hint)
         })?;
@@ -228,22 +235,22 @@ impl State {
         Ok(user)
     }
 
-    pub(super) fn sign_on(&mut self, login: &SignOn) -> Outcome {
+    pub(super) fn sso_login(&mut self, login: &SsoLogin) -> ApplyResult {
         let (profile, now_us) = (&login.profile, self.time_us);
-        let settings = self.sign_on_settings()?;
+        let settings = self.sso_settings()?;
         ensure(settings.issuer == login.issuer, || {
             conflict("the provider was changed during the login".to_owned()).hint("log in again")
         })?;
         check_name("subject", &profile.subject)?;
         let rule = settings.rule_for(&profile.groups).cloned().ok_or_else(|| {
             let groups: Vec<&str> = profile.groups.iter().map(String::as_str).take(20).collect();
-            Refusal::refused(format!(
+            Rejection::refused(format!(
                 "none of your groups gives access to the platform; the provider's claim {:?} lists {groups:?}",
                 settings.groups_claim
             ))
             .hint("ask a platform administrator to map one: platform sso set --group GROUP=TENANT:ROLE")
         })?;
-        let user = self.name_for(&profile.subject, &login.suggested_name)?;
+        let user = self.sso_user_name(&profile.subject, &login.suggested_name)?;
         self.directory.links.remove(&user);
         let account = self.directory.accounts.entry(user.clone());
         let account = account.or_insert_with(|| Account {
@@ -271,17 +278,17 @@ impl State {
         }
         // Remove ended tokens, or the state would grow with every sign-on.
         let oldest = account.sessions.iter().min_by_key(|(_, end_us)| **end_us);
-        let surplus = oldest.filter(|_| account.sessions.len() >= MOST_SESSIONS);
-        let surplus = surplus.map(|(hash, _)| hash.clone());
+        let evicted = oldest.filter(|_| account.sessions.len() >= MAX_SESSIONS);
+        let evicted = evicted.map(|(hash, _)| hash.clone());
         account.sessions.retain(|hash, end_us| {
             let is_revoked = self.tokens.get(hash).is_none_or(|token| token.revoked);
-            let stays = !is_revoked && *end_us > now_us && surplus.as_ref() != Some(hash);
-            if !stays && let Some(token) = self.tokens.remove(hash) {
+            let keep = !is_revoked && *end_us > now_us && evicted.as_ref() != Some(hash);
+            if !keep && let Some(token) = self.tokens.remove(hash) {
                 self.token_uses.remove(&token.id);
             }
-            stays
+            keep
         });
-        let end_us = now_us.saturating_add(SESSION_US);
+        let end_us = now_us.saturating_add(SESSION_TTL_US);
         account.sessions.insert(login.hash.clone(), end_us);
         let token = Token {
             id: login.token.clone(),
@@ -295,49 +302,49 @@ impl State {
             grantor: None,
         };
         self.tokens.insert(login.hash.clone(), token);
-        self.align_tokens(&user);
+        self.sync_tokens(&user);
         Ok(vec![Event::SettingsChanged])
     }
 
     /// The account, unless it has changed since the leader read it to ask the provider.
-    fn account_as_read(
+    fn account_if_unchanged(
         &mut self,
         user: &UserName,
         confirmed_us: u64,
-    ) -> Result<&mut Account, Refusal> {
+    ) -> Result<&mut Account, Rejection> {
         let account = self.directory.accounts.get_mut(user);
         let account = account.filter(|one| one.active && one.confirmed_us == confirmed_us);
         account.ok_or_else(|| conflict(format!("the account of {user} has changed meanwhile")))
     }
 
-    pub(super) fn renew_account(&mut self, renewal: &RenewAccount) -> Outcome {
+    pub(super) fn renew_account(&mut self, renewal: &RenewAccount) -> ApplyResult {
         let now_us = self.time_us;
-        let account = self.account_as_read(&renewal.user, renewal.confirmed_us)?;
+        let account = self.account_if_unchanged(&renewal.user, renewal.confirmed_us)?;
         if renewal.sealed_refresh.is_some() {
             account.sealed_refresh.clone_from(&renewal.sealed_refresh);
         }
         if let Some(profile) = &renewal.profile {
             account.confirm(profile, now_us);
-            self.align_tokens(&renewal.user);
+            self.sync_tokens(&renewal.user);
         }
         Ok(vec![Event::SettingsChanged])
     }
 
-    pub(crate) fn end_access(&mut self, user: &UserName, confirmed_us: Option<u64>) -> Outcome {
+    pub(crate) fn end_access(&mut self, user: &UserName, confirmed_us: Option<u64>) -> ApplyResult {
         let account = self.account(user)?;
         if !account.active {
             return Ok(Vec::new());
         }
         let confirmed_us = confirmed_us.unwrap_or(account.confirmed_us);
-        self.account_as_read(user, confirmed_us)?.active = false;
-        self.align_tokens(user);
+        self.account_if_unchanged(user, confirmed_us)?.active = false;
+        self.sync_tokens(user);
         Ok(vec![Event::SettingsChanged])
     }
 
     /// Whether a name may be assigned to a subject. A dry run uses the same check.
-    pub fn check_link(&self, link: &LinkAccount) -> Result<(), Refusal> {
+    pub fn check_link(&self, link: &LinkAccount) -> Result<(), Rejection> {
         let LinkAccount { user, subject } = link;
-        self.sign_on_settings()?;
+        self.sso_settings()?;
         check_name("subject", subject)?;
         let named = self.directory.user_of(subject);
         if let Some(name) = named.filter(|name| self.directory.accounts.contains_key(*name)) {
@@ -354,16 +361,16 @@ impl State {
         })
     }
 
-    pub(super) fn link_account(&mut self, link: &LinkAccount) -> Outcome {
+    pub(super) fn link_account(&mut self, link: &LinkAccount) -> ApplyResult {
         self.check_link(link)?;
-        let issuer = self.sign_on_settings()?.issuer.clone();
+        let issuer = self.sso_settings()?.issuer.clone();
         let LinkAccount { user, subject } = link;
         self.directory.links.retain(|_, linked| linked != subject);
         if let Some(account) = self.directory.accounts.get_mut(user) {
             account.issuer = issuer;
             account.subject.clone_from(subject);
             account.active = false;
-            self.align_tokens(user);
+            self.sync_tokens(user);
         } else {
             self.directory.links.insert(user.clone(), subject.clone());
         }
@@ -371,17 +378,17 @@ impl State {
     }
 
     /// Derives tenant and role of an account from its groups, and brings its tokens and invitations in line with them.
-    fn align_tokens(&mut self, user: &UserName) {
+    fn sync_tokens(&mut self, user: &UserName) {
         let Some(account) = self.directory.accounts.get_mut(user) else {
             return;
         };
         let settings = self.directory.settings.as_ref();
         let former_tenant = account.tenant.clone();
-        account.follow(settings);
+        account.apply_mapping(settings);
         self.notifications
             .move_channels(user, &former_tenant, &account.tenant);
-        let life_us = settings.map_or(0, |settings| settings.token_life_ms * 1000);
-        let valid_until_us = account.confirmed_us.saturating_add(life_us);
+        let ttl_us = settings.map_or(0, |settings| settings.token_life_ms * 1000);
+        let valid_until_us = account.confirmed_us.saturating_add(ttl_us);
         let actor = format!("user:{user}");
         for (hash, token) in self.tokens.iter_mut().filter(|(_, token)| !token.revoked) {
             if let Some(end_us) = account.sessions.get(hash).filter(|_| account.active) {
@@ -389,13 +396,13 @@ impl State {
                 token.expires_us = Some(valid_until_us.min(*end_us));
             } else if token.role == Role::Invitation {
                 // Whoever made an invitation could come back by it. A tenant's administrator invites to tenants below, too.
-                let is_theirs = token.created_by.as_deref().map(without_tenant) == Some(&actor);
-                let below = || self.tenants.all_below(&account.tenant);
+                let is_creator = token.created_by.as_deref().map(without_tenant) == Some(&actor);
+                let below = || self.tenants.descendants(&account.tenant);
                 let administers = account.active && account.role == Role::TenantAdmin;
-                token.revoked = is_theirs
+                token.revoked = is_creator
                     && !account.covers(token)
                     && !(administers && below().contains(&token.tenant));
-            } else if token.user == *user && token.role.is_a_users() {
+            } else if token.user == *user && token.role.is_user_role() {
                 token.revoked = token.expires_us.is_some() && !account.covers(token);
             }
         }

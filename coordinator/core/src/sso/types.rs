@@ -52,7 +52,7 @@ pub struct Account {
 
 impl Account {
     /// Takes tenant and role from the mapping, or ends the access if the settings give none.
-    pub fn follow(&mut self, settings: Option<&SignOnSettings>) {
+    pub fn apply_mapping(&mut self, settings: Option<&SignOnSettings>) {
         let settings = settings.filter(|settings| settings.issuer == self.issuer);
         match settings.and_then(|settings| settings.rule_for(&self.groups)) {
             Some(rule) if self.active => {
@@ -65,7 +65,7 @@ impl Account {
 
 /// What the state stores for sign-on.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(crate) struct Directory {
+pub(crate) struct SsoDirectory {
     pub(super) settings: Option<SignOnSettings>,
     pub(super) sealed_secret: Option<Vec<u8>>,
     pub(super) accounts: BTreeMap<UserName, Account>,
@@ -73,7 +73,7 @@ pub(crate) struct Directory {
     pub(super) links: BTreeMap<UserName, String>,
 }
 
-impl Directory {
+impl SsoDirectory {
     pub(crate) fn is_empty(&self) -> bool {
         self.settings.is_none() && self.accounts.is_empty()
     }

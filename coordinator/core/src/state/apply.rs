@@ -15,11 +15,11 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Vec<Event> {
         self.index = index;
         self.time_us = self.time_us.max(entry.stamp_us);
-        self.bring_prices_into_effect();
+        self.apply_due_prices();
         self.settle_budgets(self.time_us);
         self.release_held();
-        self.forget_old_answers();
-        self.pass_age_bounds();
+        self.expire_idempotency_keys();
+        self.promote_overdue_runs();
         let key_of = |actor: &str| {
             let key = entry.idempotency_key.as_ref()?;
             Some(format!("{actor}\n{key}"))
@@ -29,18 +29,18 @@ impl State {
         let mut keys = [key.clone(), key_of(without_tenant(&entry.actor))]
             .into_iter()
             .flatten();
-        if let Some(answer) = keys.find_map(|key| self.answered.get(&key)) {
-            return answer.clone();
+        if let Some(response) = keys.find_map(|key| self.answered.get(&key)) {
+            return response.clone();
         }
         let command = &entry.command;
-        let record = self.audits_records().then(|| command.record(self));
+        let record = self.uses_json_audit().then(|| command.record(self));
         match command.apply(self, &entry.actor) {
-            Err(refusal) => vec![Event::Rejected { refusal }],
+            Err(rejection) => vec![Event::Rejected { refusal: rejection }],
             Ok(mut events) => {
-                self.follow_pipelines(&mut events);
-                self.follow_runs(&mut events);
-                self.notify_of_ends(&events);
-                self.follow_finance(&events);
+                self.reconcile_pipelines(&mut events);
+                self.reconcile_deployments(&mut events);
+                self.notify_of_ended_runs(&events);
+                self.update_finance_history(&events);
                 if events.iter().any(Event::is_change) {
                     let detail =
                         record.map_or_else(|| legacy::detail(command), audit::Record::into_text);
@@ -56,7 +56,7 @@ impl State {
         }
     }
 
-    fn forget_old_answers(&mut self) {
+    fn expire_idempotency_keys(&mut self) {
         while let Some((at_us, _)) = self.answered_order.front()
             && at_us.saturating_add(IDEMPOTENCY_WINDOW_US) < self.time_us
         {

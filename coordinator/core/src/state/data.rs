@@ -1,6 +1,6 @@
 //! The fields of the state, their accessors and their encoding.
 
-use super::derived::Derived;
+use super::derived::DerivedIndexes;
 use super::event::Event;
 use crate::access::Token;
 use crate::arrays::Array;
@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::costs::FinanceHistory;
 use crate::deployments::Deployment;
 use crate::fair_share;
-use crate::models::NumberedModel;
+use crate::models::ModelVersionCounter;
 use crate::nodes::{BoundAgent, Node};
 use crate::notifications::Notifications;
 use crate::people::Roster;
@@ -18,10 +18,10 @@ use crate::queues::{Queues, RunHistory};
 use crate::runs::Run;
 use crate::schedules::Schedules;
 use crate::secrets::Secrets;
-use crate::sso::Directory;
+use crate::sso::SsoDirectory;
 use crate::support::Support;
 use coordinator_admission::quotas::{Tenant, TenantTree};
-use coordinator_admission::{Refusal, RefusalKind, Surroundings};
+use coordinator_admission::{AdmissionContext, Rejection, RejectionKind};
 use platform_spec::{
     ArrayId, Epoch, ModelName, NodeName, OutboxRecord, Policy, Pool, PoolName, RunId, TenantName,
 };
@@ -61,7 +61,7 @@ pub struct State {
     pub(crate) history: RunHistory,
     /// What each tenant used lately, which counts for its place beyond quota.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) recent: fair_share::Recent,
+    pub(crate) recent: fair_share::RecentUseByPool,
     #[serde(default)]
     pub(crate) arrays: BTreeMap<ArrayId, Array>,
     #[serde(default, skip_serializing_if = "Pipelines::is_empty")]
@@ -78,8 +78,8 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) token_uses: BTreeMap<String, u64>,
     /// The sign-on provider, and the people who have signed on.
-    #[serde(default, skip_serializing_if = "Directory::is_empty")]
-    pub(crate) directory: Directory,
+    #[serde(default, skip_serializing_if = "SsoDirectory::is_empty")]
+    pub(crate) directory: SsoDirectory,
     /// Sealed secrets of tenants.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) secrets: Secrets,
@@ -93,7 +93,7 @@ pub struct State {
     pub(crate) deployments: BTreeMap<ModelName, Deployment>,
     /// The last version number that each model has got.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) models: BTreeMap<ModelName, NumberedModel>,
+    pub(crate) models: BTreeMap<ModelName, ModelVersionCounter>,
     /// Log index at which the routes of served models last changed.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) routes_index: u64,
@@ -114,7 +114,7 @@ pub struct State {
     pub(crate) answered_order: VecDeque<(u64, String)>,
     /// Not stored: computed from the fields above.
     #[serde(skip)]
-    pub(crate) derived: Derived,
+    pub(crate) derived: DerivedIndexes,
 }
 
 impl Default for State {
@@ -147,7 +147,7 @@ impl Default for State {
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),
             token_uses: BTreeMap::new(),
-            directory: Directory::default(),
+            directory: SsoDirectory::default(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),
             agents: BTreeMap::new(),
@@ -161,7 +161,7 @@ impl Default for State {
             audit_head: String::new(),
             answered: BTreeMap::new(),
             answered_order: VecDeque::new(),
-            derived: Derived::default(),
+            derived: DerivedIndexes::default(),
         }
     }
 }
@@ -245,9 +245,9 @@ impl State {
     }
 
     /// Waiting runs for which others were stopped, first submitted first.
-    pub fn claimants(&self) -> impl Iterator<Item = &Run> {
+    pub fn preemptors(&self) -> impl Iterator<Item = &Run> {
         self.derived
-            .claimants
+            .preemptors
             .iter()
             .filter_map(|id| self.runs.get(id))
     }
@@ -261,11 +261,11 @@ impl State {
     }
 
     /// Runs of a pool that may be preempted and that nobody has told to stop.
-    pub fn stoppable(
+    pub fn preemptible_runs(
         &self,
         pool: &PoolName,
     ) -> Option<&BTreeMap<TenantName, BTreeSet<(i32, RunId)>>> {
-        self.derived.stoppable.get(pool)
+        self.derived.preemptible.get(pool)
     }
 
     /// A copy to try things on: without what is over, what is answered and what is on its way to the
@@ -297,7 +297,7 @@ impl State {
             notifications: Notifications::default(),
             tokens: BTreeMap::new(),
             token_uses: BTreeMap::new(),
-            directory: Directory::default(),
+            directory: SsoDirectory::default(),
             secrets: BTreeMap::new(),
             cluster: Cluster::default(),
             agents: BTreeMap::new(),
@@ -335,10 +335,13 @@ impl State {
     }
 
     /// What admission may look at, for a tenant.
-    pub fn surroundings(&self, tenant: &TenantName) -> Result<Surroundings<'_>, Refusal> {
+    pub fn admission_context(
+        &self,
+        tenant: &TenantName,
+    ) -> Result<AdmissionContext<'_>, Rejection> {
         let Some(tenant) = self.tenants.get(tenant) else {
-            return Err(Refusal::new(
-                RefusalKind::NotFound,
+            return Err(Rejection::new(
+                RejectionKind::NotFound,
                 format!("tenant {:?} does not exist", tenant.as_str()),
             )
             .allowed(
@@ -350,10 +353,10 @@ impl State {
             )
             .hint("see the tenants with: platform tenants list"));
         };
-        Ok(Surroundings {
+        Ok(AdmissionContext {
             policy: &self.policy,
             pools: &self.pools,
-            makes: self.makes(),
+            shapes: self.node_types(),
             tenants: &self.tenants,
             tenant,
             role: None,
@@ -363,10 +366,10 @@ impl State {
     /// BLAKE3 of the whole state: equal on every replica at the same index (I11).
     pub fn digest(&self) -> [u8; 32] {
         // Gathered first: the encoder writes a few bytes at a time, for each of which the hasher has a price.
-        let mut gathered = std::io::BufWriter::with_capacity(64 * 1024, blake3::Hasher::new());
-        self.write(&mut gathered)
+        let mut writer = std::io::BufWriter::with_capacity(64 * 1024, blake3::Hasher::new());
+        self.write(&mut writer)
             .expect("a state of maps, numbers and text always encodes");
-        let hasher = gathered.into_inner().expect("a hasher takes everything");
+        let hasher = writer.into_inner().expect("a hasher takes everything");
         *hasher.finalize().as_bytes()
     }
 

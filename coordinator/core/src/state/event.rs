@@ -1,7 +1,7 @@
 //! What happened when a command was applied.
 
-use coordinator_admission::Refusal;
-use platform_spec::{ArrayId, MemberKey, ModelName, NodeName, RunId};
+use coordinator_admission::Rejection;
+use platform_spec::{ArrayId, ModelName, NodeName, RankKey, RunId};
 use serde::{Deserialize, Serialize};
 
 /// What happened.
@@ -11,7 +11,7 @@ pub enum Event {
     /// Nothing was changed, and why.
     Rejected {
         /// Why.
-        refusal: Refusal,
+        refusal: Rejection,
     },
     /// A run waits for others to end before it is queued.
     RunHeld {
@@ -86,14 +86,14 @@ pub enum Event {
     /// A member moved on.
     MemberChanged {
         /// Member.
-        key: MemberKey,
+        key: RankKey,
         /// Where it runs.
         node: NodeName,
     },
     /// A member of an older epoch reported; nothing was written.
     StaleReport {
         /// Member.
-        key: MemberKey,
+        key: RankKey,
         /// Who reported.
         node: NodeName,
     },

@@ -2,7 +2,7 @@
 
 use super::data::State;
 use crate::runs::RunPhase;
-use platform_spec::{MemberPhase, WHOLE_DEVICE_MILLI};
+use platform_spec::{RankPhase, WHOLE_DEVICE_MILLI};
 
 /// An invariant that does not hold: its number in the design, and what was seen.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,41 +10,41 @@ pub struct Violation {
     /// `I1` …
     pub invariant: &'static str,
     /// What was seen.
-    pub seen: String,
+    pub detail: String,
 }
 
-fn violation(invariant: &'static str, seen: String) -> Violation {
-    Violation { invariant, seen }
+fn violation(invariant: &'static str, detail: String) -> Violation {
+    Violation { invariant, detail }
 }
 
 impl State {
     /// Every invariant that can be read off one state.
     pub fn violations(&self) -> Vec<Violation> {
-        let mut violations = self.capacity_is_never_exceeded();
-        violations.extend(self.grants_and_members_agree());
-        violations.extend(self.queue_and_phases_agree());
+        let mut violations = self.verify_capacity();
+        violations.extend(self.verify_grants());
+        violations.extend(self.verify_queues());
         let mut fresh = self.clone();
         fresh.reindex();
-        let unkept = self.followers_wait_for_what_went_before(&fresh);
-        let unkept = unkept
+        let errors = self.check_dependency_invariants(&fresh);
+        let errors = errors
             .into_iter()
-            .chain(self.arrays_keep_to_their_caps(&fresh))
-            .chain(self.steps_end_with_their_pipelines(&fresh));
-        violations.extend(unkept.map(|seen| violation("I6", seen)));
-        violations.extend(self.usage_is_the_sum_of_grants(&fresh));
+            .chain(self.check_array_invariants(&fresh))
+            .chain(self.check_pipeline_invariants(&fresh));
+        violations.extend(errors.map(|detail| violation("I6", detail)));
+        violations.extend(self.verify_usage(&fresh));
         if self.derived.queues != fresh.derived.queues {
-            let seen = "runs wait in another order than after a snapshot is read".to_owned();
-            violations.push(violation("I11", seen));
+            let detail = "runs wait in another order than after a snapshot is read".to_owned();
+            violations.push(violation("I11", detail));
         }
-        violations.extend(self.admission_held_for_every_live_run());
-        violations.extend(self.budgets_are_the_sum_of_charges());
-        let odd = self.recent_adds_up().into_iter();
-        violations.extend(odd.map(|seen| violation("I9", seen)));
+        violations.extend(self.verify_memory_caps());
+        violations.extend(self.verify_budgets());
+        let mismatches = self.check_recent_use_invariants().into_iter();
+        violations.extend(mismatches.map(|detail| violation("I9", detail)));
         violations
     }
 
     /// I1: on every device, granted compute and memory never exceed capacity.
-    fn capacity_is_never_exceeded(&self) -> Vec<Violation> {
+    fn verify_capacity(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for (name, node) in &self.nodes {
             for (device, grants) in node.description.devices.iter().zip(&node.devices) {
@@ -55,21 +55,21 @@ impl State {
                     || share != grants.share_milli
                     || memory != grants.memory_mib
                 {
-                    let seen = format!(
+                    let detail = format!(
                         "{name} {}: {share} thousandths and {memory} MiB granted",
                         device.id
                     );
-                    violations.push(violation("I1", seen));
+                    violations.push(violation("I1", detail));
                 }
             }
             let devices = node.description.devices.iter().zip(&node.devices);
             for (device, grants) in devices {
-                if grants.is_withheld != node.withholds(&device.id) {
-                    let seen = format!(
+                if grants.is_withheld != node.is_device_blocked(&device.id) {
+                    let detail = format!(
                         "{name} {}: withheld {}, and its faults say otherwise",
                         device.id, grants.is_withheld
                     );
-                    violations.push(violation("I1", seen));
+                    violations.push(violation("I1", detail));
                 }
             }
             // Not compared with capacity: a node may come back smaller than what it holds, and then
@@ -81,19 +81,19 @@ impl State {
                     let attempt = self.runs.get(&key.run)?.attempt(key.attempt)?;
                     attempt.members.get(key.member as usize)
                 })
-                .fold((0, 0), |(cpu, memory), member| {
-                    (cpu + member.cpu_milli, memory + member.memory_mib)
+                .fold((0, 0), |(cpu, memory), rank| {
+                    (cpu + rank.cpu_milli, memory + rank.memory_mib)
                 });
             if reserved != (node.cpu_reserved_milli, node.memory_reserved_mib) {
-                let seen = format!("{name}: CPU or memory reserved is not what members hold");
-                violations.push(violation("I1", seen));
+                let detail = format!("{name}: CPU or memory reserved is not what members hold");
+                violations.push(violation("I1", detail));
             }
         }
         violations
     }
 
     /// I2, I3: shares are held by live members of last attempts, and by nobody else.
-    fn grants_and_members_agree(&self) -> Vec<Violation> {
+    fn verify_grants(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for (name, node) in &self.nodes {
             for key in node
@@ -107,44 +107,44 @@ impl State {
                     .and_then(|run| run.last_attempt())
                     .filter(|attempt| attempt.number == key.attempt)
                     .and_then(|attempt| attempt.members.get(key.member as usize))
-                    .is_some_and(|member| {
-                        member.phase != MemberPhase::Ended && member.node == *name
-                    });
+                    .is_some_and(|rank| rank.phase != RankPhase::Ended && rank.node == *name);
                 if !live {
-                    let seen = format!("{name}: {key:?} holds, and is not live");
-                    violations.push(violation("I2", seen));
+                    let detail = format!("{name}: {key:?} holds, and is not live");
+                    violations.push(violation("I2", detail));
                 }
             }
         }
         for run in self.runs.values() {
             for attempt in run.attempts.iter().rev().skip(1) {
-                if !attempt.is_over() {
-                    let seen = format!(
+                if !attempt.is_ended() {
+                    let detail = format!(
                         "{} attempt {} is live beside a later one",
                         run.id, attempt.number
                     );
-                    violations.push(violation("I3", seen));
+                    violations.push(violation("I3", detail));
                 }
             }
         }
         violations
     }
 
-    fn queue_and_phases_agree(&self) -> Vec<Violation> {
+    fn verify_queues(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
-        let in_lines: usize = self
+        let in_queues: usize = self
             .pools
             .keys()
             .map(|pool| self.derived.queues.waiting(pool))
             .sum();
-        let queued = in_lines + self.held();
+        let queued = in_queues + self.held_count();
         let mut expected = 0;
         for run in self.runs.values() {
             let in_queue = self.derived.queues.contains(run);
             expected += usize::from(run.phase == RunPhase::Queued);
             let waits = run.phase == RunPhase::Queued && !self.is_held(run);
             let active = run.phase == RunPhase::Active;
-            let alive = run.last_attempt().is_some_and(|attempt| !attempt.is_over());
+            let alive = run
+                .last_attempt()
+                .is_some_and(|attempt| !attempt.is_ended());
             let stopping = alive
                 && run
                     .last_attempt()
@@ -155,45 +155,45 @@ impl State {
                 || self.derived.stopping.contains(&run.id) != stopping
                 || self.live.contains(&run.id) == run.is_ended()
             {
-                let seen = format!(
+                let detail = format!(
                     "{}: phase {:?}, queued {in_queue}, alive {alive}",
                     run.id, run.phase
                 );
-                violations.push(violation("I6", seen));
+                violations.push(violation("I6", detail));
             }
         }
         if queued != expected {
-            let seen = format!("{queued} queued, {expected} waiting");
-            violations.push(violation("I6", seen));
+            let detail = format!("{queued} queued, {expected} waiting");
+            violations.push(violation("I6", detail));
         }
         violations
     }
 
     /// I9: what is counted of tenants is what is granted to them and those below, what is counted of
     /// nodes is what they have and have free, and what is borrowed is recorded.
-    fn usage_is_the_sum_of_grants(&self, fresh: &Self) -> Vec<Violation> {
+    fn verify_usage(&self, fresh: &Self) -> Vec<Violation> {
         let mut violations = Vec::new();
         if self.derived.capacity != fresh.derived.capacity {
-            let seen = format!(
+            let detail = format!(
                 "capacity: {:?} counted, {:?}",
                 self.derived.capacity, fresh.derived.capacity
             );
-            violations.push(violation("I9", seen));
+            violations.push(violation("I9", detail));
         }
         if (&self.derived.timers, &self.derived.queues)
             != (&fresh.derived.timers, &fresh.derived.queues)
         {
-            let seen = format!("{:?} is not what the runs wait for", self.derived.timers);
-            violations.push(violation("I6", seen));
+            let detail = format!("{:?} is not what the runs wait for", self.derived.timers);
+            violations.push(violation("I6", detail));
         }
-        if self.derived.stoppable != fresh.derived.stoppable {
-            let seen = format!(
+        if self.derived.preemptible != fresh.derived.preemptible {
+            let detail = format!(
                 "may be stopped: {:?}, {:?}",
-                self.derived.stoppable, fresh.derived.stoppable
+                self.derived.preemptible, fresh.derived.preemptible
             );
-            violations.push(violation("I9", seen));
+            violations.push(violation("I9", detail));
         }
-        for (what, counted, summed) in [
+        for (label, counted, summed) in [
             ("used", &self.derived.used_milli, &fresh.derived.used_milli),
             (
                 "stopping",
@@ -202,38 +202,38 @@ impl State {
             ),
         ] {
             if counted != summed {
-                let seen = format!("{what}: {counted:?} counted, {summed:?} granted");
-                violations.push(violation("I9", seen));
+                let detail = format!("{label}: {counted:?} counted, {summed:?} granted");
+                violations.push(violation("I9", detail));
             }
         }
         if self.derived.model_use != fresh.derived.model_use {
-            let seen = format!(
+            let detail = format!(
                 "of models: {:?} counted, {:?} granted",
                 self.derived.model_use, fresh.derived.model_use
             );
-            violations.push(violation("I9", seen));
+            violations.push(violation("I9", detail));
         }
         if self.derived.memory_sums_mib != fresh.derived.memory_sums_mib {
-            let seen = format!(
+            let detail = format!(
                 "memory in sum: {:?} counted, {:?} granted",
                 self.derived.memory_sums_mib, fresh.derived.memory_sums_mib
             );
-            violations.push(violation("I13", seen));
+            violations.push(violation("I13", detail));
         }
         for run in self.active_runs() {
             let recorded = run
                 .last_attempt()
                 .map_or(0, |attempt| attempt.borrowed_milli);
             if recorded > 0 && !run.spec.preemptible {
-                let seen = format!("{}: borrows, and could not give it back", run.id);
-                violations.push(violation("I9", seen));
+                let detail = format!("{}: borrows, and could not give it back", run.id);
+                violations.push(violation("I9", detail));
             }
         }
         violations
     }
 
     /// I13: what is spent of a budget is what its runs were charged, and one that is spent says so.
-    fn budgets_are_the_sum_of_charges(&self) -> Vec<Violation> {
+    fn verify_budgets(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for account in self.budgets() {
             let meter = &account.meter;
@@ -241,24 +241,24 @@ impl State {
             let counted = (meter.spent(self.time_us), meter.rate());
             let is_spent = counted.0 >= account.budget.amount_charge();
             if counted != charged || meter.reached != is_spent {
-                let seen = format!(
+                let detail = format!(
                     "budget {}: {counted:?} counted, {charged:?} charged, reached {}",
                     account.budget.name, meter.reached
                 );
-                violations.push(violation("I13", seen));
+                violations.push(violation("I13", detail));
             }
         }
         violations
     }
 
     /// I13: no run holds memory above its model's cap.
-    fn admission_held_for_every_live_run(&self) -> Vec<Violation> {
+    fn verify_memory_caps(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
         for id in &self.live {
             let Some(run) = self.runs.get(id) else {
                 continue;
             };
-            let Some(asked) = run.spec.gpu_memory_mib else {
+            let Some(requested) = run.spec.gpu_memory_mib else {
                 continue;
             };
             for grant in run
@@ -267,9 +267,9 @@ impl State {
                 .flat_map(|attempt| &attempt.members)
                 .flat_map(|m| &m.devices)
             {
-                if grant.memory_mib > asked {
-                    let seen = format!("{id}: {} MiB granted of {asked}", grant.memory_mib);
-                    violations.push(violation("I13", seen));
+                if grant.memory_mib > requested {
+                    let detail = format!("{id}: {} MiB granted of {requested}", grant.memory_mib);
+                    violations.push(violation("I13", detail));
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Rebuilds the derived indexes from the stored state.
 
 use super::data::State;
-use super::derived::note_stoppable;
+use super::derived::index_preemptible;
 use crate::queues::Queues;
 use crate::quotas::ModelUse;
 use crate::runs::{DeviceGrant, RunPhase};
@@ -14,16 +14,16 @@ impl State {
         self.budgets.reindex();
         self.pipelines.reindex();
         self.derived.queues = Queues::default();
-        self.retime();
-        self.derived.followers.clear();
+        self.clear_timers();
+        self.derived.dependents.clear();
         self.derived.active.clear();
-        self.derived.stoppable.clear();
+        self.derived.preemptible.clear();
         self.derived.stopping.clear();
-        self.derived.claimants.clear();
+        self.derived.preemptors.clear();
         self.derived.used_milli.clear();
         self.derived.stopping_milli.clear();
         self.derived.model_use = ModelUse::default();
-        self.locate();
+        self.reindex_locality();
         self.reindex_arrays();
         let live: Vec<RunId> = self.live.iter().copied().collect();
         for id in live {
@@ -32,16 +32,16 @@ impl State {
             };
             match run.phase {
                 RunPhase::Held => {
-                    self.note_start_deadline(id);
+                    self.arm_start_deadline(id);
                     // Elements of an array are filed with it.
                     if run.element.is_none() {
-                        self.file_under_awaited(Submission::Run(id), &run.spec);
+                        self.register_dependent(Submission::Run(id), &run.spec);
                     }
                 }
                 RunPhase::Queued => {
                     self.enqueue(id);
                     if run.has_claim {
-                        self.derived.claimants.insert(id);
+                        self.derived.preemptors.insert(id);
                     }
                 }
                 RunPhase::Active => {
@@ -51,9 +51,9 @@ impl State {
                         self.count_use(&run.tenant, pool, held, true);
                         self.count_models(&run.tenant, pool, attempt.live_grants(), true);
                         if attempt.stopping.is_some() {
-                            self.note_stopping(id, &run.tenant, pool, held);
+                            self.mark_stopping(id, &run.tenant, pool, held);
                         } else {
-                            note_stoppable(&mut self.derived.stoppable, &run, true);
+                            index_preemptible(&mut self.derived.preemptible, &run, true);
                         }
                     }
                 }
@@ -64,7 +64,7 @@ impl State {
     }
 
     /// A live attempt has been told to stop: what it holds is as good as given back.
-    pub(crate) fn note_stopping(
+    pub(crate) fn mark_stopping(
         &mut self,
         id: RunId,
         tenant: &TenantName,
@@ -72,11 +72,11 @@ impl State {
         held_milli: u64,
     ) {
         if let Some(run) = self.runs.get(&id) {
-            note_stoppable(&mut self.derived.stoppable, run, false);
+            index_preemptible(&mut self.derived.preemptible, run, false);
         }
         if self.derived.stopping.insert(id) {
             self.count_stopping(tenant, pool, held_milli, true);
-            if self.tenants.is_metered_by_model(pool)
+            if self.tenants.has_model_quotas(pool)
                 && let Some(attempt) = self.runs.get(&id).and_then(|run| run.last_attempt())
             {
                 let grants: Vec<DeviceGrant> = attempt.live_grants().cloned().collect();

@@ -4,13 +4,13 @@
 
 use super::types::Support;
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
-use coordinator_admission::{Refusal, RefusalKind};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{CalendarEntry, PEOPLE_LEVEL, RunId, UserName};
 use serde::{Deserialize, Serialize};
 
 /// Most entries of the calendar.
-const MOST_ENTRIES: usize = 200;
+const MAX_EVENTS: usize = 200;
 
 impl State {
     /// Buddies and the calendar.
@@ -59,20 +59,20 @@ impl ChangeSupport {
     }
 }
 
-fn unknown_entry(number: u64) -> Refusal {
-    Refusal::new(
-        RefusalKind::NotFound,
+fn unknown_entry(number: u64) -> Rejection {
+    Rejection::new(
+        RejectionKind::NotFound,
         format!("the calendar has no event {number}"),
     )
     .hint("see the events with: platform calendar list --all")
 }
 
-impl Applied for ChangeSupport {
+impl CommandHandler for ChangeSupport {
     fn feature_level(&self) -> u32 {
         PEOPLE_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let (now_us, support) = (state.time_us, &mut state.support);
         let mut number = 0;
         match self {
@@ -82,7 +82,7 @@ impl Applied for ChangeSupport {
                 let is_buddy = support.buddies.iter().any(|pair| pair.buddy == *user);
                 if !is_buddy && !support.volunteers.contains(user) {
                     let message = format!("{user} is neither a volunteer nor a buddy");
-                    return Err(Refusal::new(RefusalKind::NotFound, message)
+                    return Err(Rejection::new(RejectionKind::NotFound, message)
                         .hint("see who is with: platform people buddy"));
                 }
                 support.volunteers.retain(|volunteer| volunteer != user);
@@ -90,7 +90,7 @@ impl Applied for ChangeSupport {
             }
             Self::SetBuddy(user, buddy) | Self::AssignBuddy(user, buddy) if user == buddy => {
                 return Err(
-                    Refusal::invalid(format!("{user} cannot be their own buddy"))
+                    Rejection::invalid(format!("{user} cannot be their own buddy"))
                         .allowed("another user"),
                 );
             }
@@ -102,8 +102,8 @@ impl Applied for ChangeSupport {
             Self::SetBuddy(user, buddy) | Self::AssignBuddy(user, buddy) => {
                 support.pair(user, buddy, now_us)
             }
-            Self::AddEntry(_) if support.calendar.len() >= MOST_ENTRIES => {
-                return Err(Refusal::refused(format!("the calendar has {MOST_ENTRIES} events already"))
+            Self::AddEntry(_) if support.calendar.len() >= MAX_EVENTS => {
+                return Err(Rejection::refused(format!("the calendar has {MAX_EVENTS} events already"))
                     .hint("see the past ones with: platform calendar list --all; then: platform calendar remove ID"));
             }
             Self::AddEntry(entry) => {
@@ -112,13 +112,10 @@ impl Applied for ChangeSupport {
                 support.calendar.push((number, (**entry).clone()));
             }
             Self::RemoveEntry(removed) => {
-                let place = support
-                    .calendar
-                    .iter()
-                    .position(|(known, _)| known == removed);
+                let index = support.calendar.iter().position(|(id, _)| id == removed);
                 (number, _) = support
                     .calendar
-                    .remove(place.ok_or_else(|| unknown_entry(*removed))?);
+                    .remove(index.ok_or_else(|| unknown_entry(*removed))?);
             }
             Self::OpenRequest(_) => {
                 support.last_request += 1;

@@ -1,7 +1,7 @@
 //! Commands that create and change tenants.
 
 use crate::audit::Record;
-use crate::state::{Applied, Event, Outcome, State};
+use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{Exception, HARDWARE_LEVEL, SECRETS_LEVEL, TenantName};
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +18,8 @@ pub struct CreateTenant {
     pub weight: Option<u32>,
 }
 
-impl Applied for CreateTenant {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for CreateTenant {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.create_tenant(&self.tenant, self.parent.as_ref(), self.weight)
     }
 
@@ -45,8 +45,8 @@ pub struct SetTenant {
     pub weight: Option<u32>,
 }
 
-impl Applied for SetTenant {
-    fn apply(&self, state: &mut State, _actor: &str) -> Outcome {
+impl CommandHandler for SetTenant {
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         state.set_tenant(&self.tenant, &self.parent, self.weight)
     }
 
@@ -72,7 +72,7 @@ pub struct SetException {
     pub reason: Option<String>,
 }
 
-impl Applied for SetException {
+impl CommandHandler for SetException {
     fn feature_level(&self) -> u32 {
         match self.exception {
             Exception::Infiniband => HARDWARE_LEVEL,
@@ -80,7 +80,7 @@ impl Applied for SetException {
         }
     }
 
-    fn apply(&self, state: &mut State, actor: &str) -> Outcome {
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         state.set_exception(&self.tenant, self.exception, self.reason.as_deref(), actor)
     }
 

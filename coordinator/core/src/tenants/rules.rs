@@ -1,15 +1,15 @@
 //! Creates and moves tenants, and sets their container exceptions.
 
 use super::commands::ParentChange;
-use crate::state::{Event, Outcome, State};
+use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::quotas::{
-    self, Allowance, MOST_TENANT_LEVELS, Meter, Tenant, tenant_and_above,
+    self, ExceptionGrant, MAX_TENANT_DEPTH, QuotaDimension, Tenant, tenant_and_ancestors,
 };
 use coordinator_admission::releases::check_reason;
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{Exception, TenantName};
 
-const MOST_WEIGHT: u32 = 1_000;
+const MAX_WEIGHT: u32 = 1_000;
 
 impl State {
     pub(super) fn create_tenant(
@@ -17,21 +17,21 @@ impl State {
         name: &TenantName,
         parent: Option<&TenantName>,
         weight: Option<u32>,
-    ) -> Outcome {
+    ) -> ApplyResult {
         if self.tenants.contains_key(name) {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(Rejection::new(
+                RejectionKind::Conflict,
                 format!("tenant {name} exists already"),
             )
             .hint(format!("see it with: platform tenants show {name}")));
         }
         check_weight(weight)?;
         if let Some(parent) = parent {
-            self.surroundings(parent)?;
-            check_levels(
+            self.admission_context(parent)?;
+            check_depth(
                 name,
                 parent,
-                tenant_and_above(&self.tenants, parent).count() + 1,
+                tenant_and_ancestors(&self.tenants, parent).count() + 1,
             )?;
         }
         let mut tenant = Tenant::new(name.clone(), self.time_us);
@@ -46,7 +46,7 @@ impl State {
         name: &TenantName,
         parent: &ParentChange,
         weight: Option<u32>,
-    ) -> Outcome {
+    ) -> ApplyResult {
         self.check_tenant_change(name, parent, weight)?;
         let parent = match parent {
             ParentChange::Keep => None,
@@ -54,17 +54,17 @@ impl State {
             ParentChange::Under(parent) => Some(Some(parent.clone())),
         };
         if let Some(parent) = parent {
-            self.move_recent(name, parent.as_ref());
-            self.tenants.change(name, |tenant| tenant.parent = parent);
+            self.reparent_recent_use(name, parent.as_ref());
+            self.tenants.update(name, |tenant| tenant.parent = parent);
             // What it holds leaves those above it and counts for those it comes under.
             self.reindex();
-            self.recount_tenants_budgets();
+            self.recount_tenant_budgets();
             if !self.policy.finance.discounts.is_empty() {
-                self.charge_live_grants(self.time_us);
+                self.reprice_live_grants(self.time_us);
             }
         }
         if let Some(weight) = weight {
-            self.tenants.change(name, |tenant| tenant.weight = weight);
+            self.tenants.update(name, |tenant| tenant.weight = weight);
         }
         Ok(vec![Event::SettingsChanged])
     }
@@ -75,57 +75,57 @@ impl State {
         name: &TenantName,
         parent: &ParentChange,
         weight: Option<u32>,
-    ) -> Result<(), Refusal> {
-        self.surroundings(name)?;
+    ) -> Result<(), Rejection> {
+        self.admission_context(name)?;
         check_weight(weight)?;
         if let ParentChange::Under(parent) = parent {
-            self.check_place_in_tree(name, parent)?;
+            self.check_parent(name, parent)?;
         }
-        let under = match parent {
+        let new_parent = match parent {
             ParentChange::Keep => return Ok(()),
             ParentChange::Top => None,
             ParentChange::Under(parent) => Some(parent),
         };
         for pool in self.pools.keys() {
-            let models = self.tenants.metered_models(pool);
-            let models = models.map(|model| Meter::of_model(pool, model));
-            for meter in std::iter::once(Meter::from(pool)).chain(models) {
-                let moved = quotas::line(&self.tenants, name, meter).map_or_else(
-                    || self.guaranteed_below(Some(name), meter, None),
-                    |line| line.quota_milli,
+            let models = self.tenants.models_with_quotas(pool);
+            let models = models.map(|model| QuotaDimension::for_model(pool, model));
+            for dimension in std::iter::once(QuotaDimension::from(pool)).chain(models) {
+                let moved = quotas::quota_of(&self.tenants, name, dimension).map_or_else(
+                    || self.guaranteed_below(Some(name), dimension, None),
+                    |entry| entry.quota_milli,
                 );
                 if moved > 0 {
-                    self.check_fits_above(name, under, meter, moved)?;
+                    self.check_fits_parent(name, new_parent, dimension, moved)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn check_place_in_tree(&self, name: &TenantName, parent: &TenantName) -> Result<(), Refusal> {
-        self.surroundings(parent)?;
-        let above: Vec<&Tenant> = tenant_and_above(&self.tenants, parent).collect();
+    fn check_parent(&self, name: &TenantName, parent: &TenantName) -> Result<(), Rejection> {
+        self.admission_context(parent)?;
+        let above: Vec<&Tenant> = tenant_and_ancestors(&self.tenants, parent).collect();
         if above.iter().any(|tenant| tenant.name == *name) {
-            let circle: Vec<&str> = above
+            let cycle: Vec<&str> = above
                 .iter()
                 .map(|tenant| tenant.name.as_str())
                 .take_while(|above| above != &name.as_str())
                 .collect();
-            return Err(Refusal::refused(format!(
+            return Err(Rejection::refused(format!(
                 "tenant {name} cannot be under {parent}: the tree would be a circle, {name} under {} under {name}",
-                circle.join(" under ")
+                cycle.join(" under ")
             ))
             .hint("see the tree with: platform tenants list"));
         }
-        check_levels(name, parent, above.len() + self.levels_from(name))
+        check_depth(name, parent, above.len() + self.subtree_height(name))
     }
 
     /// Levels of the tree from this tenant down, itself included.
-    fn levels_from(&self, name: &TenantName) -> usize {
+    fn subtree_height(&self, name: &TenantName) -> usize {
         self.tenants
             .keys()
             .filter_map(|below| {
-                tenant_and_above(&self.tenants, below).position(|above| above.name == *name)
+                tenant_and_ancestors(&self.tenants, below).position(|above| above.name == *name)
             })
             .max()
             .unwrap_or(0)
@@ -140,14 +140,14 @@ impl State {
         exception: Exception,
         reason: Option<&str>,
         by: &str,
-    ) -> Outcome {
-        let tenant = self.surroundings(name)?.tenant;
-        let what = exception.as_str();
-        let allowance = match reason {
+    ) -> ApplyResult {
+        let tenant = self.admission_context(name)?.tenant;
+        let label = exception.as_str();
+        let grant = match reason {
             None if !tenant.exceptions.contains_key(&exception) => {
-                return Err(Refusal::new(
-                    RefusalKind::NotFound,
-                    format!("tenant {name} has no exception {what}"),
+                return Err(Rejection::new(
+                    RejectionKind::NotFound,
+                    format!("tenant {name} has no exception {label}"),
                 )
                 .hint(format!(
                     "see those it has with: platform tenants show {name}"
@@ -155,18 +155,18 @@ impl State {
             }
             None => None,
             Some(reason) => {
-                let what = format!("containers of {name} with {what}");
-                check_reason(Some(reason), &[what], std::iter::empty())?;
-                Some(Allowance {
+                let label = format!("containers of {name} with {label}");
+                check_reason(Some(reason), &[label], std::iter::empty())?;
+                Some(ExceptionGrant {
                     reason: reason.to_owned(),
                     by: by.to_owned(),
                     since_us: self.time_us,
                 })
             }
         };
-        self.tenants.change(name, |tenant| {
-            match allowance {
-                Some(allowance) => tenant.exceptions.insert(exception, allowance),
+        self.tenants.update(name, |tenant| {
+            match grant {
+                Some(grant) => tenant.exceptions.insert(exception, grant),
                 None => tenant.exceptions.remove(&exception),
             };
         });
@@ -174,22 +174,22 @@ impl State {
     }
 }
 
-fn check_weight(weight: Option<u32>) -> Result<(), Refusal> {
+fn check_weight(weight: Option<u32>) -> Result<(), Rejection> {
     match weight {
-        Some(weight) if !(1..=MOST_WEIGHT).contains(&weight) => {
-            Err(Refusal::invalid(format!("weight {weight} is out of range"))
-                .allowed(format!("1 to {MOST_WEIGHT}")))
-        }
+        Some(weight) if !(1..=MAX_WEIGHT).contains(&weight) => Err(Rejection::invalid(format!(
+            "weight {weight} is out of range"
+        ))
+        .allowed(format!("1 to {MAX_WEIGHT}"))),
         _ => Ok(()),
     }
 }
 
-fn check_levels(name: &TenantName, parent: &TenantName, levels: usize) -> Result<(), Refusal> {
-    if levels <= MOST_TENANT_LEVELS {
+fn check_depth(name: &TenantName, parent: &TenantName, levels: usize) -> Result<(), Rejection> {
+    if levels <= MAX_TENANT_DEPTH {
         return Ok(());
     }
-    Err(Refusal::refused(format!(
+    Err(Rejection::refused(format!(
         "tenant {name} under {parent} makes a tree of {levels} levels"
     ))
-    .allowed(format!("up to {MOST_TENANT_LEVELS} levels")))
+    .allowed(format!("up to {MAX_TENANT_DEPTH} levels")))
 }

@@ -12,8 +12,8 @@ use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, Planner, plan};
 use platform_spec::{
-    Condition, DAY_US, Dependency, Epoch, Fault, LedgerRow, MemberPhase, OutboxBody, Policy,
-    RetryPolicy, RunId, ScheduledPrice, Submission,
+    DAY_US, Dependency, DependencyCondition, Epoch, Fault, LedgerRow, OutboxBody, Policy,
+    RankPhase, RetryPolicy, RunId, ScheduledPrice, Submission,
 };
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -40,9 +40,9 @@ struct History {
     /// Every stretch of time so far, with the policy that had its prices.
     prices: Vec<(u64, u64, Policy)>,
     /// Ledger rows that have left by the outbox.
-    booked: u128,
+    exported: u128,
     /// The same at their prices.
-    booked_charge: u128,
+    exported_charge: u128,
     next_sequence: u64,
     /// Kept from the first step to the last, while the world plans with a new one each time.
     planner: Planner,
@@ -78,15 +78,15 @@ impl History {
             integral: 0,
             charged: 0,
             prices: Vec::new(),
-            booked: 0,
-            booked_charge: 0,
+            exported: 0,
+            exported_charge: 0,
             next_sequence: 1,
             planner: Planner::default(),
         }
     }
 
     /// Lets time pass, and counts what every device has granted meanwhile.
-    fn pass(&mut self, elapsed_us: u64) {
+    fn advance(&mut self, elapsed_us: u64) {
         let granted: u128 = self
             .world
             .state
@@ -97,16 +97,16 @@ impl History {
             .sum();
         self.integral += granted * u128::from(elapsed_us);
         let until_us = self.world.now_us + elapsed_us;
-        let to_come = self.world.state.policy().scheduled_prices.clone();
-        for due in to_come.iter().filter(|price| price.from_us <= until_us) {
+        let scheduled = self.world.state.policy().scheduled_prices.clone();
+        for due in scheduled.iter().filter(|price| price.from_us <= until_us) {
             self.charge_until(due.from_us);
-            if self.world.state.is_due(due.from_us) {
+            if self.world.state.has_due_cost_event(due.from_us) {
                 self.apply(Command::Tick);
             }
         }
         self.charge_until(until_us);
         // As the leader does where nothing else happens.
-        if self.world.state.is_due(until_us) {
+        if self.world.state.has_due_cost_event(until_us) {
             self.apply(Command::Tick);
         }
     }
@@ -143,24 +143,24 @@ impl History {
         let events = self.world.apply_entry(entry);
         for event in &events {
             if let Event::RunPlaced { run } = event {
-                self.leaves_the_reserve(*run);
+                self.assert_reserve_free(*run);
             }
         }
-        self.book();
+        self.read_outbox();
         events
     }
 
     /// Of a device of which a run was just given a part, what the policy keeps for the driver is free:
     /// of those that were shared before the reserve grew it need not be.
-    fn leaves_the_reserve(&self, run: RunId) {
+    fn assert_reserve_free(&self, run: RunId) {
         let state = &self.world.state;
         for member in &self.world.attempt(run).members {
             let node = &state.nodes()[&member.node];
             let devices = node.description.devices.iter().zip(&node.devices);
             for (device, grants) in devices {
-                let is_part =
+                let is_share =
                     |grant: &DeviceGrant| grant.device == device.id && grant.share_milli < 1000;
-                if member.devices.iter().any(is_part) {
+                if member.devices.iter().any(is_share) {
                     let free_mib = device.memory_mib - grants.memory_mib;
                     assert!(
                         free_mib >= state.policy().gpu_memory_reserve_mib,
@@ -173,9 +173,9 @@ impl History {
     }
 
     /// A member is over since a moment, which becomes known only now.
-    fn ended_before(&mut self, run: RunId, member: u32, ended_us: u64) {
+    fn backdate_end(&mut self, run: RunId, member: u32, ended_us: u64) {
         let member = &self.world.attempt(run).members[member as usize];
-        if member.phase == MemberPhase::Ended {
+        if member.phase == RankPhase::Ended {
             return;
         }
         for grant in &member.devices {
@@ -190,7 +190,7 @@ impl History {
     }
 
     /// Reads the outbox like the exporter does, and checks that it has no gap.
-    fn book(&mut self) {
+    fn read_outbox(&mut self) {
         for record in self.world.state.outbox() {
             if record.sequence < self.next_sequence {
                 continue;
@@ -198,22 +198,22 @@ impl History {
             assert_eq!(record.sequence, self.next_sequence, "the outbox has a gap");
             self.next_sequence += 1;
             if let OutboxBody::Ledger(row) = &record.body {
-                self.booked += row.gpu_milli_us();
-                self.booked_charge += charge(row);
+                self.exported += row.gpu_milli_us();
+                self.exported_charge += charge(row);
             }
         }
     }
 
-    fn ledger_matches(&self) {
+    fn assert_ledger_matches(&self) {
         let rows = self.world.state.open_ledger_rows(self.world.now_us);
         let open: u128 = rows.iter().map(LedgerRow::gpu_milli_us).sum();
         assert_eq!(
-            self.booked + open,
+            self.exported + open,
             self.integral,
             "the ledger is not the integral of allocation"
         );
         assert_eq!(
-            self.booked_charge + rows.iter().map(charge).sum::<u128>(),
+            self.exported_charge + rows.iter().map(charge).sum::<u128>(),
             self.charged,
             "a moment was not charged at its price"
         );
@@ -228,23 +228,23 @@ impl History {
         assert_eq!(by_run, self.integral, "the runs' own rows do not add up");
     }
 
-    fn some_run(&self, which: u8) -> Option<RunId> {
+    fn pick_run(&self, pick: u8) -> Option<RunId> {
         let count = self.world.state.runs().len();
-        let position = usize::from(which).checked_rem(count)?;
+        let position = usize::from(pick).checked_rem(count)?;
         self.world.state.runs().keys().nth(position).copied()
     }
 
     /// A run, or the array that it is an element of.
-    fn some_submission(&self, which: u8) -> Option<Submission> {
-        let run = self.world.run(self.some_run(which)?);
+    fn pick_submission(&self, pick: u8) -> Option<Submission> {
+        let run = self.world.run(self.pick_run(pick)?);
         Some(match &run.element {
-            Some(element) if which.is_multiple_of(2) => Submission::Array(element.array),
+            Some(element) if pick.is_multiple_of(2) => Submission::Array(element.array),
             _ => Submission::Run(run.id),
         })
     }
 
     /// A member of a last attempt, ended or not.
-    fn some_member(&self, which: u8) -> Option<(RunId, u32)> {
+    fn pick_rank(&self, pick: u8) -> Option<(RunId, u32)> {
         let members: Vec<(RunId, u32)> = self
             .world
             .state
@@ -259,26 +259,30 @@ impl History {
                     .map(move |(member, _)| (run, member))
             })
             .collect();
-        let position = usize::from(which).checked_rem(members.len())?;
+        let position = usize::from(pick).checked_rem(members.len())?;
         members.get(position).copied()
     }
 
     /// A planner that was kept proposes what a new one does, whether or not what it proposed before
     /// came to be.
     fn plan(&mut self) -> Plan {
-        let kept = self.planner.plan(&self.world.state, self.world.now_us);
+        let reused = self.planner.plan(&self.world.state, self.world.now_us);
         let fresh = plan(&self.world.state, self.world.now_us);
-        assert_eq!(kept, fresh, "a kept planner and a new one disagree");
-        kept
+        assert_eq!(reused, fresh, "a kept planner and a new one disagree");
+        reused
     }
 
-    fn some_dependencies(&self, after: Vec<(u8, bool)>) -> Vec<Dependency> {
+    fn pick_dependencies(&self, after: Vec<(u8, bool)>) -> Vec<Dependency> {
         after
             .into_iter()
-            .filter_map(|(which, any)| {
+            .filter_map(|(pick, any)| {
                 Some(Dependency {
-                    before: self.some_submission(which)?,
-                    condition: if any { Condition::Any } else { Condition::Ok },
+                    before: self.pick_submission(pick)?,
+                    condition: if any {
+                        DependencyCondition::Any
+                    } else {
+                        DependencyCondition::Ok
+                    },
                 })
             })
             .collect()
@@ -305,25 +309,25 @@ impl History {
         }
     }
 
-    fn take(&mut self, step: Step) {
-        let node_at = |which: u8| node_name(NODES[usize::from(which) % NODES.len()].0);
+    fn execute(&mut self, step: Step) {
+        let node_at = |pick: u8| node_name(NODES[usize::from(pick) % NODES.len()].0);
         let reason = || "a test".to_owned();
         let command = match step {
             Step::Submit(spec, key) => {
                 self.apply_keyed(submit(*spec), key.map(|key| format!("key-{key}")));
                 return;
             }
-            Step::Follow(mut spec, after) => {
-                spec.after = self.some_dependencies(after);
+            Step::SubmitAfter(mut spec, after) => {
+                spec.after = self.pick_dependencies(after);
                 submit(*spec)
             }
-            Step::Array(mut spec, size, most, after) => {
-                spec.after = self.some_dependencies(after);
-                let most = most.map_or_else(String::new, |most| format!("%{most}"));
-                submit_array(&format!("1-{size}{most}"), *spec)
+            Step::Array(mut spec, size, max, after) => {
+                spec.after = self.pick_dependencies(after);
+                let max = max.map_or_else(String::new, |max| format!("%{max}"));
+                submit_array(&format!("1-{size}{max}"), *spec)
             }
-            Step::CancelArray(which) => {
-                let Some(Submission::Array(array)) = self.some_submission(which & !1) else {
+            Step::CancelArray(pick) => {
+                let Some(Submission::Array(array)) = self.pick_submission(pick & !1) else {
                     return;
                 };
                 Command::CancelArray(commands::CancelArray {
@@ -332,8 +336,8 @@ impl History {
                 })
             }
             Step::Plan => return self.place_planned(),
-            Step::PlaceAnywhere(which, node, index) => {
-                let Some(run) = self.some_run(which) else {
+            Step::PlaceAnywhere(pick, node, index) => {
+                let Some(run) = self.pick_run(pick) else {
                     return;
                 };
                 let node = NODES[usize::from(node) % NODES.len()].0;
@@ -344,40 +348,40 @@ impl History {
                     placements: vec![placement(run, attempt, &members)],
                 })
             }
-            Step::Progress(which, phase) => {
-                let Some((run, member)) = self.some_member(which) else {
+            Step::Progress(pick, phase) => {
+                let Some((run, member)) = self.pick_rank(pick) else {
                     return;
                 };
-                let (node, mut report) = self.world.report_of(run, member, phase);
-                report.detail = (which % 2 == 0).then(reason);
+                let (node, mut report) = self.world.build_report(run, member, phase);
+                report.detail = (pick % 2 == 0).then(reason);
                 Command::Report(commands::Report {
                     node,
                     members: vec![report],
                 })
             }
-            Step::End(which, kind) => {
-                let Some((run, member)) = self.some_member(which) else {
+            Step::End(pick, kind) => {
+                let Some((run, member)) = self.pick_rank(pick) else {
                     return;
                 };
-                let (node, mut report) = self.world.report_of(run, member, MemberPhase::Ended);
+                let (node, mut report) = self.world.build_report(run, member, RankPhase::Ended);
                 report.end = Some(end(kind));
-                if which % 3 == 0 {
+                if pick % 3 == 0 {
                     let placed_us = self.world.attempt(run).placed_us;
-                    let held_us = (self.world.now_us - placed_us) / 200 * u64::from(which);
+                    let held_us = (self.world.now_us - placed_us) / 200 * u64::from(pick);
                     report.held_us = Some(held_us);
                     let ended_us = self.world.now_us.min(placed_us + held_us);
-                    self.ended_before(run, member, ended_us);
+                    self.backdate_end(run, member, ended_us);
                 }
                 Command::Report(commands::Report {
                     node,
                     members: vec![report],
                 })
             }
-            Step::Stale(which) => {
-                let Some((run, member)) = self.some_member(which) else {
+            Step::Stale(pick) => {
+                let Some((run, member)) = self.pick_rank(pick) else {
                     return;
                 };
-                let (node, mut report) = self.world.report_of(run, member, MemberPhase::Ended);
+                let (node, mut report) = self.world.build_report(run, member, RankPhase::Ended);
                 report.epoch = Epoch(report.epoch.0.saturating_sub(1));
                 let before = self.world.state.runs().clone();
                 self.apply(Command::Report(commands::Report {
@@ -387,27 +391,27 @@ impl History {
                 assert_eq!(&before, self.world.state.runs(), "a stale report wrote");
                 return;
             }
-            Step::Cancel(which) => {
-                let Some(run) = self.some_run(which) else {
+            Step::Cancel(pick) => {
+                let Some(run) = self.pick_run(pick) else {
                     return;
                 };
                 Command::Cancel(commands::Cancel { run, reason: None })
             }
-            Step::Lose(which) => Command::LoseNode(commands::LoseNode {
-                node: node_at(which),
+            Step::Lose(pick) => Command::LoseNode(commands::LoseNode {
+                node: node_at(pick),
                 silent_since_us: None,
             }),
-            Step::Register(which, change) => {
-                let (name, pool, devices) = NODES[usize::from(which) % NODES.len()];
+            Step::Register(pick, change) => {
+                let (name, pool, devices) = NODES[usize::from(pick) % NODES.len()];
                 let mut description = describe(name, pool, devices);
-                let known = &self.world.state.nodes()[name].description.boot_id;
-                description.boot_id.clone_from(known);
+                let boot_id = &self.world.state.nodes()[name].description.boot_id;
+                description.boot_id.clone_from(boot_id);
                 match change {
-                    Change::Nothing => {}
-                    Change::Reboot => description.boot_id.push('x'),
-                    Change::OneDeviceLess => drop(description.devices.remove(0)),
-                    Change::SmallerDevice => description.devices[0].memory_mib /= 2,
-                    Change::LessMemory => {
+                    NodeChange::Nothing => {}
+                    NodeChange::Reboot => description.boot_id.push('x'),
+                    NodeChange::OneDeviceLess => drop(description.devices.remove(0)),
+                    NodeChange::SmallerDevice => description.devices[0].memory_mib /= 2,
+                    NodeChange::LessMemory => {
                         description.memory_mib /= 16;
                         description.cpu_milli /= 4;
                     }
@@ -416,33 +420,33 @@ impl History {
                     description: Box::new(description),
                 })
             }
-            Step::Cordon(which) => Command::Cordon(commands::Cordon {
-                node: node_at(which),
+            Step::Cordon(pick) => Command::Cordon(commands::Cordon {
+                node: node_at(pick),
                 reason: reason(),
             }),
-            Step::GiveUp(which) => Command::GiveUp(commands::GiveUp {
-                node: node_at(which),
+            Step::GiveUp(pick) => Command::GiveUp(commands::GiveUp {
+                node: node_at(pick),
                 reason: reason(),
                 silent_since_us: None,
             }),
-            Step::Uncordon(which) => Command::Uncordon(commands::Uncordon {
-                node: node_at(which),
+            Step::Uncordon(pick) => Command::Uncordon(commands::Uncordon {
+                node: node_at(pick),
             }),
-            Step::Drain(which, grace) => Command::Drain(commands::Drain {
-                node: node_at(which),
+            Step::Drain(pick, grace) => Command::Drain(commands::Drain {
+                node: node_at(pick),
                 reason: reason(),
                 grace_ms: u64::from(grace % 3),
             }),
-            Step::Evict(which) => Command::Evict(commands::Evict {
-                node: node_at(which),
+            Step::Evict(pick) => Command::Evict(commands::Evict {
+                node: node_at(pick),
             }),
-            Step::Fault(which, faults) => {
-                let node = node_at(which);
-                let faults = (0..).zip(faults).filter_map(|(place, lasts)| {
+            Step::Fault(pick, faults) => {
+                let node = node_at(pick);
+                let faults = (0..).zip(faults).filter_map(|(slot, lasts)| {
                     let name = if lasts? { "xid-79" } else { "off-platform" };
                     Some(Fault {
-                        device: (place < 2).then(|| device(node.as_str(), place)),
-                        name: if place < 2 { name } else { "disk-full" }.to_owned(),
+                        device: (slot < 2).then(|| device(node.as_str(), slot)),
+                        name: if slot < 2 { name } else { "disk-full" }.to_owned(),
                         words: reason(),
                         since_us: self.world.now_us,
                         needs_reset: false,
@@ -451,21 +455,21 @@ impl History {
                 let faults = faults.collect();
                 Command::NoteFaults(commands::NoteFaults { node, faults })
             }
-            Step::Release(which, index) => {
-                let node = node_at(which);
+            Step::Release(pick, index) => {
+                let node = node_at(pick);
                 let device = device(node.as_str(), u32::from(index % 2));
                 Command::ReleaseDevice(commands::ReleaseDevice { node, device })
             }
-            Step::Quota(which, of_t4, line) => Command::SetQuota(QuotaChange {
-                tenant: tenant_name(TENANTS[usize::from(which) % TENANTS.len()]),
+            Step::Quota(pick, is_t4, entry) => Command::SetQuota(QuotaChange {
+                tenant: tenant_name(TENANTS[usize::from(pick) % TENANTS.len()]),
                 pool: pool_name("default"),
-                model: of_t4.map(|of_t4| MODELS[usize::from(of_t4)].to_owned()),
-                gpu_milli: line.map(|(quota, _, _)| u64::from(quota)),
-                limit_milli: line.and_then(|(_, limit, _)| limit.map(u64::from)),
-                lend_milli: line.and_then(|(_, _, lend)| lend.map(u64::from)),
+                model: is_t4.map(|is_t4| MODELS[usize::from(is_t4)].to_owned()),
+                gpu_milli: entry.map(|(quota, _, _)| u64::from(quota)),
+                limit_milli: entry.and_then(|(_, limit, _)| limit.map(u64::from)),
+                lend_milli: entry.and_then(|(_, _, lend)| lend.map(u64::from)),
             }),
-            Step::Parent(which, parent) => Command::SetTenant(commands::SetTenant {
-                tenant: tenant_name(TENANTS[usize::from(which) % TENANTS.len()]),
+            Step::Parent(pick, parent) => Command::SetTenant(commands::SetTenant {
+                tenant: tenant_name(TENANTS[usize::from(pick) % TENANTS.len()]),
                 parent: parent.map_or(ParentChange::Top, |parent| {
                     ParentChange::Under(tenant_name(TENANTS[usize::from(parent) % TENANTS.len()]))
                 }),
@@ -491,8 +495,8 @@ impl History {
                     ..self.world.state.policy().clone()
                 }),
             }),
-            Step::Price(of_t4, price, later_us) => {
-                let model = if of_t4 { "T4-16G" } else { "A100-80G" }.to_owned();
+            Step::Price(is_t4, price, later_us) => {
+                let model = if is_t4 { "T4-16G" } else { "A100-80G" }.to_owned();
                 let mut policy = self.world.state.policy().clone();
                 match later_us {
                     None => drop(policy.gpu_hour_price_micro.insert(model, price.into())),
@@ -506,11 +510,11 @@ impl History {
                     policy: Box::new(policy),
                 })
             }
-            Step::Budget(which, None) => Command::RemoveBudget(commands::RemoveBudget {
-                name: budget(which, 1, false).name,
+            Step::Budget(pick, None) => Command::RemoveBudget(commands::RemoveBudget {
+                name: budget(pick, 1, false).name,
             }),
-            Step::Budget(which, Some((amount, stop))) => Command::SetBudget(commands::SetBudget {
-                budget: Box::new(budget(which, amount, stop)),
+            Step::Budget(pick, Some((amount, stop))) => Command::SetBudget(commands::SetBudget {
+                budget: Box::new(budget(pick, amount, stop)),
             }),
             Step::PassTime => Command::Tick,
             Step::Acknowledge(back) => Command::AcknowledgeOutbox(commands::AcknowledgeOutbox {
@@ -542,8 +546,8 @@ impl History {
         for (name, pool, devices) in NODES {
             let node = node_name(name);
             let mut description = describe(name, pool, devices);
-            let known = &self.world.state.nodes()[name].description.boot_id;
-            description.boot_id.clone_from(known);
+            let boot_id = &self.world.state.nodes()[name].description.boot_id;
+            description.boot_id.clone_from(boot_id);
             self.apply(Command::RegisterNode(commands::RegisterNode {
                 description: Box::new(description),
             }));
@@ -579,8 +583,8 @@ impl History {
 }
 
 /// One of a few budgets of tenants and of the tag that every run carries.
-fn budget(which: u8, amount: u16, stop: bool) -> Budget {
-    let scope = match TENANTS.get(usize::from(which) % 4) {
+fn budget(pick: u8, amount: u16, stop: bool) -> Budget {
+    let scope = match TENANTS.get(usize::from(pick) % 4) {
         Some(tenant) => BudgetScope::Tenant(tenant_name(tenant)),
         None => BudgetScope::Tag {
             key: "team".to_owned(),
@@ -588,10 +592,10 @@ fn budget(which: u8, amount: u16, stop: bool) -> Budget {
         },
     };
     Budget {
-        name: format!("budget-{}", which % 8),
+        name: format!("budget-{}", pick % 8),
         scope,
         amount_micro: amount.into(),
-        period: if which.is_multiple_of(3) {
+        period: if pick.is_multiple_of(3) {
             BudgetPeriod::Once
         } else {
             BudgetPeriod::Week
@@ -620,7 +624,7 @@ fn end_all(history: &mut History) {
             let stopping = attempt.stopping.is_some();
             (0_u32..)
                 .zip(&attempt.members)
-                .filter(|(_, member)| member.phase != MemberPhase::Ended)
+                .filter(|(_, member)| member.phase != RankPhase::Ended)
                 .map(move |(rank, _)| (id, rank, stopping))
         })
         .collect();
@@ -630,7 +634,7 @@ fn end_all(history: &mut History) {
         } else {
             EndKind::Exited { code: 0 }
         };
-        let (node, mut report) = history.world.report_of(run, member, MemberPhase::Ended);
+        let (node, mut report) = history.world.build_report(run, member, RankPhase::Ended);
         report.end = Some(end(kind));
         history.apply(Command::Report(commands::Report {
             node,
@@ -647,16 +651,16 @@ proptest! {
     })]
 
     #[test]
-    fn any_history_keeps_the_invariants_and_comes_to_an_end(
+    fn random_histories_preserve_invariants_and_terminate(
         steps in proptest::collection::vec((steps(), 0_u64..5_000), 1..120),
         cut in any::<prop::sample::Index>(),
     ) {
         let mut history = History::new();
         for (step, elapsed_us) in steps {
-            history.pass(elapsed_us);
+            history.advance(elapsed_us);
             // World checks every invariant after every entry.
-            history.take(step);
-            history.ledger_matches();
+            history.execute(step);
+            history.assert_ledger_matches();
             history.plan();
         }
 
@@ -684,20 +688,20 @@ proptest! {
         // After everything has healed every run reaches an end (I6): each round ends all that is
         // placed, so the number of rounds is bounded by the number of runs, and one retry each.
         history.heal();
-        let most_rounds = 2 * history.world.state.runs().len() + 2;
-        for _ in 0..most_rounds {
+        let max_rounds = 2 * history.world.state.runs().len() + 2;
+        for _ in 0..max_rounds {
             if history.world.state.live().is_empty() {
                 break;
             }
             // As long as the longest wait before a retry.
-            history.pass(10_000);
+            history.advance(10_000);
             history.apply(Command::Tick);
             end_all(&mut history);
             history.place_planned();
         }
         let live: Vec<_> = history.world.state.live().iter().map(|id| history.world.run(*id).clone()).collect();
         prop_assert!(live.is_empty(), "{:#?}", live);
-        history.ledger_matches();
+        history.assert_ledger_matches();
         prop_assert_eq!(history.world.state.open_ledger_rows(history.world.now_us), vec![]);
         for node in history.world.state.nodes().values() {
             prop_assert!(node.members.is_empty());
@@ -707,7 +711,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_admitted_is_placed_on_an_empty_cluster(
+    fn admitted_run_is_placed_on_empty_cluster(
         spec in specs(),
         cap in proptest::option::of(1_000_u64..90_000),
     ) {
@@ -724,8 +728,8 @@ proptest! {
             prop_assert_eq!(world.plan_and_place(), vec![*run]);
             let grants = world.attempt(*run).members.iter().flat_map(|member| &member.devices);
             for grant in grants {
-                let most = cap.filter(|_| world.run(*run).spec.model.is_some()).unwrap_or(u64::MAX);
-                prop_assert!(grant.memory_mib <= most);
+                let max = cap.filter(|_| world.run(*run).spec.model.is_some()).unwrap_or(u64::MAX);
+                prop_assert!(grant.memory_mib <= max);
             }
         }
     }

@@ -3,7 +3,7 @@
 use crate::TENANTS;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use platform_spec::{MemberPhase, OnDisconnect, WorkloadSpec};
+use platform_spec::{OnDisconnect, RankPhase, WorkloadSpec};
 use proptest::prelude::*;
 
 /// One step of a history. Numbers choose among what is there when the step is taken.
@@ -14,15 +14,15 @@ pub enum Step {
     Array(Box<WorkloadSpec>, u8, Option<u8>, Vec<(u8, bool)>),
     CancelArray(u8),
     /// Each is to follow some runs, with success or however they end.
-    Follow(Box<WorkloadSpec>, Vec<(u8, bool)>),
+    SubmitAfter(Box<WorkloadSpec>, Vec<(u8, bool)>),
     Plan,
     PlaceAnywhere(u8, u8, u8),
-    Progress(u8, MemberPhase),
+    Progress(u8, RankPhase),
     End(u8, EndKind),
     Stale(u8),
     Cancel(u8),
     Lose(u8),
-    Register(u8, Change),
+    Register(u8, NodeChange),
     GiveUp(u8),
     Cordon(u8),
     Uncordon(u8),
@@ -48,7 +48,7 @@ pub enum Step {
 
 /// What is different when a node registers again.
 #[derive(Debug, Clone)]
-pub enum Change {
+pub enum NodeChange {
     Nothing,
     Reboot,
     OneDeviceLess,
@@ -152,18 +152,18 @@ pub fn steps() -> impl Strategy<Value = Step> {
             proptest::option::weighted(0.8, 0_u8..4),
             proptest::collection::vec((any_u8(), any::<bool>()), 0..2),
         )
-            .prop_map(|(spec, size, most, after)| {
-                Step::Array(Box::new(spec), size, most, after)
+            .prop_map(|(spec, size, max, after)| {
+                Step::Array(Box::new(spec), size, max, after)
             }),
         1 => any_u8().prop_map(Step::CancelArray),
         2 => (specs(), proptest::collection::vec((any_u8(), any::<bool>()), 1..3))
-            .prop_map(|(spec, after)| Step::Follow(Box::new(spec), after)),
+            .prop_map(|(spec, after)| Step::SubmitAfter(Box::new(spec), after)),
         6 => Just(Step::Plan),
         2 => (any_u8(), any_u8(), any_u8()).prop_map(|(a, b, c)| Step::PlaceAnywhere(a, b, c)),
         4 => (any_u8(), prop_oneof![
-            Just(MemberPhase::Assigned),
-            Just(MemberPhase::Preparing),
-            Just(MemberPhase::Running)
+            Just(RankPhase::Assigned),
+            Just(RankPhase::Preparing),
+            Just(RankPhase::Running)
         ])
         .prop_map(|(which, phase)| Step::Progress(which, phase)),
         6 => (any_u8(), ends()).prop_map(|(which, kind)| Step::End(which, kind)),
@@ -171,11 +171,11 @@ pub fn steps() -> impl Strategy<Value = Step> {
         2 => any_u8().prop_map(Step::Cancel),
         1 => any_u8().prop_map(Step::Lose),
         2 => (any_u8(), prop_oneof![
-            Just(Change::Nothing),
-            Just(Change::Reboot),
-            Just(Change::OneDeviceLess),
-            Just(Change::SmallerDevice),
-            Just(Change::LessMemory)
+            Just(NodeChange::Nothing),
+            Just(NodeChange::Reboot),
+            Just(NodeChange::OneDeviceLess),
+            Just(NodeChange::SmallerDevice),
+            Just(NodeChange::LessMemory)
         ])
         .prop_map(|(node, change)| Step::Register(node, change)),
         1 => any_u8().prop_map(Step::GiveUp),
@@ -191,7 +191,7 @@ pub fn steps() -> impl Strategy<Value = Step> {
             proptest::option::of(0_u16..6_000),
             proptest::option::of(0_u16..3_000),
         )))
-        .prop_map(|(tenant, of_t4, line)| Step::Quota(tenant, of_t4, line)),
+        .prop_map(|(tenant, is_t4, entry)| Step::Quota(tenant, is_t4, entry)),
         1 => (any_u8(), proptest::option::of(any_u8()))
             .prop_map(|(tenant, parent)| Step::Parent(tenant, parent)),
         1 => proptest::option::of(1_000_u32..90_000).prop_map(Step::Cap),

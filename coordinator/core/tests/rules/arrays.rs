@@ -1,14 +1,14 @@
 //! Arrays: many runs of one specification, so many at once.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::explain::{WaitKind, explain};
 use coordinator_scheduler::plan;
 use platform_spec::{
-    ArrayId, ArrayRequest, LedgerRow, Parameter, RunId, TenantName, UserName, WorkloadSpec,
+    ArrayId, ArrayRequest, LedgerRow, RunId, SweepParameter, TenantName, UserName, WorkloadSpec,
 };
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ fn phases(world: &World, array: ArrayId) -> (usize, usize, usize, usize) {
 const DONE: EndKind = EndKind::Exited { code: 0 };
 
 #[test]
-fn an_array_is_runs_of_their_own_that_share_what_they_are() {
+fn array_elements_are_separate_runs_sharing_one_spec() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let array = world.submit_array("0-10:5,7", gpus(1));
     let runs = elements(&world, array);
@@ -58,17 +58,17 @@ fn an_array_is_runs_of_their_own_that_share_what_they_are() {
     );
     // They share it again when read back.
     let bytes = rmp_serde::to_vec_named(&world.state).expect("a state encodes");
-    let read: State = rmp_serde::from_slice(&bytes).expect("and decodes");
-    assert_eq!(read, world.state);
-    let first = &read.runs()[&runs[0]].spec;
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("and decodes");
+    assert_eq!(decoded, world.state);
+    let first = &decoded.runs()[&runs[0]].spec;
     assert!(
         runs.iter()
-            .all(|run| std::sync::Arc::ptr_eq(&read.runs()[run].spec, first))
+            .all(|run| std::sync::Arc::ptr_eq(&decoded.runs()[run].spec, first))
     );
 }
 
 #[test]
-fn no_more_are_alive_at_once_than_the_array_may_have_and_the_next_follows_an_end() {
+fn enforces_array_concurrency_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let array = world.submit_array("0-6%3", gpus(1));
     let runs = elements(&world, array);
@@ -93,7 +93,7 @@ fn no_more_are_alive_at_once_than_the_array_may_have_and_the_next_follows_an_end
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_before_anything_is_made() {
+fn rejects_invalid_array_ranges() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for (array, message) in [
         (
@@ -108,43 +108,43 @@ fn what_makes_no_sense_is_refused_before_anything_is_made() {
         ("1,3,1", "index 1 is named twice"),
         ("0-5,5-9", "index 5 is named twice"),
     ] {
-        let refusal = world.refuse(submit_array(array, gpus(1)));
+        let rejection = world.reject(submit_array(array, gpus(1)));
         assert_eq!(
-            (refusal.kind, refusal.message.as_str()),
-            (RefusalKind::Invalid, message)
+            (rejection.kind, rejection.message.as_str()),
+            (RejectionKind::Invalid, message)
         );
-        assert!(refusal.allowed.is_some(), "{array}");
+        assert!(rejection.allowed.is_some(), "{array}");
     }
     world.submit_array("0-9999%1", gpus(1));
 }
 
 #[test]
-fn a_large_specification_makes_a_small_array() {
+fn limits_total_spec_size_of_array() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let large = WorkloadSpec {
         environment: BTreeMap::from([("WORDS".to_owned(), "x".repeat(200_000))]),
         ..gpus(1)
     };
-    let refusal = world.refuse(submit_array("1-1000", large.clone()));
-    assert_eq!(refusal.allowed.as_deref(), Some("at most 67108864 bytes"));
+    let rejection = world.reject(submit_array("1-1000", large.clone()));
+    assert_eq!(rejection.allowed.as_deref(), Some("at most 67108864 bytes"));
     world.submit_array("1-10", large);
 }
 
 #[test]
-fn every_element_passes_the_same_admission_as_a_run() {
+fn array_elements_go_through_admission() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
-    let refusal = world.refuse(submit_array(
+    let rejection = world.reject(submit_array(
         "0-9",
         WorkloadSpec {
             tags: BTreeMap::new(),
             ..gpus(1)
         },
     ));
-    assert_eq!(refusal.message, "required cost tag missing: team");
+    assert_eq!(rejection.message, "required cost tag missing: team");
 }
 
 #[test]
-fn cancelling_an_array_ends_what_waits_and_stops_what_runs() {
+fn cancelling_array_ends_queued_and_stops_running_elements() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let array = world.submit_array("0-9%4", gpus(1));
     let runs = elements(&world, array);
@@ -171,19 +171,19 @@ fn cancelling_an_array_ends_what_waits_and_stops_what_runs() {
             .all(|run| world.outcome(*run) == Some(RunOutcome::Cancelled))
     );
     assert_eq!(
-        world.refuse(cancel).message,
+        world.reject(cancel).message,
         format!("{array} has already ended")
     );
     let unknown = ArrayId(array.0 + 1);
-    let refusal = world.refuse(Command::CancelArray(commands::CancelArray {
+    let rejection = world.reject(Command::CancelArray(commands::CancelArray {
         array: unknown,
         reason: None,
     }));
-    assert_eq!(refusal.kind, RefusalKind::NotFound);
+    assert_eq!(rejection.kind, RejectionKind::NotFound);
 }
 
 #[test]
-fn what_follows_an_array_starts_after_its_last_element_or_ends_with_the_first_that_fails() {
+fn array_dependency_waits_for_all_elements_or_first_failure() {
     for (kind, phase) in [
         (DONE, RunPhase::Queued),
         (
@@ -218,9 +218,9 @@ fn what_follows_an_array_starts_after_its_last_element_or_ends_with_the_first_th
                     "{array}, whose success it was to follow, has 1 element without success"
                 ))
             );
-            let refusal = world.refuse(submit(after(format!("{array}:ok"), gpus(1))));
+            let rejection = world.reject(submit(after(format!("{array}:ok"), gpus(1))));
             assert_eq!(
-                refusal.message,
+                rejection.message,
                 format!(
                     "{array} has 1 element without success already, so what follows its success can never start"
                 )
@@ -230,7 +230,7 @@ fn what_follows_an_array_starts_after_its_last_element_or_ends_with_the_first_th
 }
 
 #[test]
-fn an_array_that_follows_is_held_as_one_and_then_keeps_to_its_cap() {
+fn dependent_array_is_held_then_respects_concurrency_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let first = world.submit(gpus(1));
     let array = world.submit_array("0-4%2", after(format!("{first}:ok"), gpus(1)));
@@ -243,7 +243,7 @@ fn an_array_that_follows_is_held_as_one_and_then_keeps_to_its_cap() {
 }
 
 #[test]
-fn an_array_that_can_never_start_ends_whole() {
+fn unsatisfiable_dependency_cancels_entire_array() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let first = world.submit(gpus(1));
     let array = world.submit_array("0-4%2", after(format!("{first}:ok"), gpus(1)));
@@ -254,7 +254,7 @@ fn an_array_that_can_never_start_ends_whole() {
 }
 
 #[test]
-fn an_array_of_another_tenant_is_not_told_from_none() {
+fn other_tenants_array_is_reported_as_not_found() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     world.tenant("vision");
     let array = world.submit_array(
@@ -264,18 +264,18 @@ fn an_array_of_another_tenant_is_not_told_from_none() {
             ..gpus(1)
         },
     );
-    let refusal = world.refuse(submit(after(format!("{array}:any"), gpus(1))));
-    assert_eq!(refusal.message, format!("{array} does not exist"));
+    let rejection = world.reject(submit(after(format!("{array}:any"), gpus(1))));
+    assert_eq!(rejection.message, format!("{array} does not exist"));
 }
 
 #[test]
-fn explain_says_how_many_of_its_array_run() {
+fn explain_reports_running_array_elements() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let array = world.submit_array("0-9%3", gpus(1));
     let runs = elements(&world, array);
     world.plan_and_place();
     let waiting = explain(&world.state, world.run(runs[5]));
-    assert_eq!(waiting.tier, Tier::Held);
+    assert_eq!(waiting.tier, WaitKind::Held);
     assert_eq!(waiting.summary, "2 of 3 of its array run");
     assert_eq!(
         waiting.reasons,
@@ -287,12 +287,12 @@ fn explain_says_how_many_of_its_array_run() {
 }
 
 #[test]
-fn a_sweep_gives_each_element_its_parameters_and_fills_them_in() {
+fn sweep_validates_and_substitutes_parameters() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let set = |lr: &str| {
         BTreeMap::from([
-            ("lr".to_owned(), Parameter::Number(lr.to_owned())),
-            ("fast".to_owned(), Parameter::Flag(true)),
+            ("lr".to_owned(), SweepParameter::Number(lr.to_owned())),
+            ("fast".to_owned(), SweepParameter::Flag(true)),
         ])
     };
     let sweep = |parameters| {
@@ -329,8 +329,8 @@ fn a_sweep_gives_each_element_its_parameters_and_fills_them_in() {
     );
     let mut other = set("0.3");
     other.remove("fast");
-    let named = |name: &str| BTreeMap::from([(name.to_owned(), Parameter::Flag(true))]);
-    let text = |text: String| BTreeMap::from([("a".to_owned(), Parameter::Text(text))]);
+    let named = |name: &str| BTreeMap::from([(name.to_owned(), SweepParameter::Flag(true))]);
+    let text = |text: String| BTreeMap::from([("a".to_owned(), SweepParameter::Text(text))]);
     for (parameters, message) in [
         (
             vec![set("0.1"), other],
@@ -349,14 +349,14 @@ fn a_sweep_gives_each_element_its_parameters_and_fills_them_in() {
         ),
         (vec![named("a"); 10_001], "10001 elements are asked for"),
     ] {
-        assert_eq!(world.refuse(sweep(parameters)).message, message);
+        assert_eq!(world.reject(sweep(parameters)).message, message);
     }
 }
 
 #[test]
-fn a_command_that_grows_without_bound_when_it_is_filled_in_is_refused() {
+fn rejects_oversized_command_after_substitution() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
-    let refusal = world.refuse(Command::SubmitArray(commands::SubmitArray {
+    let rejection = world.reject(Command::SubmitArray(commands::SubmitArray {
         spec: Box::new(WorkloadSpec {
             command: vec!["{a}".repeat(50_000)],
             ..gpus(1)
@@ -364,7 +364,7 @@ fn a_command_that_grows_without_bound_when_it_is_filled_in_is_refused() {
         request: Box::new(ArrayRequest {
             parameters: vec![BTreeMap::from([(
                 "a".to_owned(),
-                Parameter::Text("x".repeat(500_000)),
+                SweepParameter::Text("x".repeat(500_000)),
             )])],
             ..ArrayRequest::default()
         }),
@@ -373,13 +373,13 @@ fn a_command_that_grows_without_bound_when_it_is_filled_in_is_refused() {
         role: None,
     }));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "the command of element 0 takes 25000000000 bytes once its parameters are filled in"
     );
 }
 
 #[test]
-fn the_cost_of_an_array_is_that_of_its_elements() {
+fn array_cost_is_sum_of_element_costs() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let array = world.submit_array("0-2%1", gpus(1));
     for run in elements(&world, array) {
@@ -388,14 +388,14 @@ fn the_cost_of_an_array_is_that_of_its_elements() {
         world.end(run, 0, DONE);
     }
     let rows = world.ledger();
-    let line = world.state.array_line(array).expect("a line");
+    let progress = world.state.array_progress(array).expect("a line");
     assert_eq!(
-        line.gpu_milli_us(),
+        progress.gpu_milli_us(),
         rows.iter().map(LedgerRow::gpu_milli_us).sum::<u128>()
     );
     assert_eq!(
-        line.cost_micro(),
+        progress.cost_micro(),
         rows.iter().map(LedgerRow::cost_micro).sum::<u64>()
     );
-    assert!(line.is_over() && !line.is_spoilt());
+    assert!(progress.is_finished() && !progress.has_failures());
 }

@@ -6,7 +6,7 @@ use coordinator_core::placement::Preemption;
 use coordinator_core::runs::EndKind;
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::explain::{WaitKind, explain};
 use platform_spec::{Date, HOUR_US, RunId, ScheduledPrice, TenantName, WorkloadSpec};
 
 /// An hour of an A100-80G costs 2.50: so many hours of one, each month, for the default tenant.
@@ -22,7 +22,7 @@ fn hours(count: u64) -> Budget {
     }
 }
 
-fn of_tag(name: &str, value: &str, count: u64) -> Budget {
+fn tag_budget(name: &str, value: &str, count: u64) -> Budget {
     Budget {
         name: name.to_owned(),
         scope: BudgetScope::Tag {
@@ -43,12 +43,12 @@ fn spent_micro(world: &World, name: &str) -> u64 {
     let account = world.state.budget(name).expect("it is set");
     account
         .meter
-        .standing(&account.budget, world.now_us)
+        .forecast(&account.budget, world.now_us)
         .spent_micro
 }
 
 /// What the audit has of budgets, in order.
-fn told(world: &World) -> Vec<(String, String)> {
+fn audited(world: &World) -> Vec<(String, String)> {
     world
         .audit()
         .into_iter()
@@ -57,42 +57,46 @@ fn told(world: &World) -> Vec<(String, String)> {
         .collect()
 }
 
-fn pass(world: &mut World, us: u64) {
+fn advance(world: &mut World, us: u64) {
     world.now_us += us;
     world.accept(Command::Tick);
 }
 
 #[test]
-fn a_spent_budget_starts_nothing_lets_go_on_what_runs_and_ends_with_its_period() {
+fn exhausted_budget_blocks_new_runs_until_next_period() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     set(&mut world, hours(2));
-    let runs = world.submit(gpus(1));
+    let running = world.submit(gpus(1));
     world.plan_and_place();
-    let waits = world.submit(gpus(2));
+    let queued = world.submit(gpus(2));
     world.now_us += 2 * HOUR_US - 1;
     world.submit(share(500));
-    pass(&mut world, 1);
+    advance(&mut world, 1);
     assert_eq!(spent_micro(&world, "all"), 5_000_000);
 
-    let refusal = world.refuse(submit(gpus(1)));
+    let rejection = world.reject(submit(gpus(1)));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "budget all of tenant default stops new runs: 100 % is spent, 5.00 of 5.00 USD, in the month from 1970-01-01 UTC"
     );
     assert_eq!(
-        refusal.allowed.as_deref(),
+        rejection.allowed.as_deref(),
         Some("new runs from 1970-02-01 UTC")
     );
-    let none = world.submit(gpus(0));
-    assert_eq!(world.plan_and_place(), [none], "what costs nothing starts");
-    world.end(runs, 0, EndKind::Exited { code: 0 });
+    let cpu_only = world.submit(gpus(0));
+    assert_eq!(
+        world.plan_and_place(),
+        [cpu_only],
+        "what costs nothing starts"
+    );
+    world.end(running, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), [], "room alone does not start it");
-    let refused = world
-        .try_place(placement(waits, 1, &[("node-1", &[0, 1])]))
+    let error = world
+        .try_place(placement(queued, 1, &[("node-1", &[0, 1])]))
         .expect_err("it is spent");
-    assert!(refused.starts_with("budget all of tenant default stops new runs"));
-    let waiting = explain(&world.state, world.run(waits));
-    assert_eq!(waiting.tier, Tier::OverBudget);
+    assert!(error.starts_with("budget all of tenant default stops new runs"));
+    let waiting = explain(&world.state, world.run(queued));
+    assert_eq!(waiting.tier, WaitKind::OverBudget);
     assert_eq!(waiting.tier.as_str(), "over-budget");
 
     world.now_us = Date {
@@ -101,14 +105,14 @@ fn a_spent_budget_starts_nothing_lets_go_on_what_runs_and_ends_with_its_period()
         day: 1,
     }
     .start_us();
-    assert!(world.state.is_due(world.now_us));
+    assert!(world.state.has_due_cost_event(world.now_us));
     world.accept(Command::Tick);
     assert_eq!(spent_micro(&world, "all"), 0);
     assert_eq!(world.plan_and_place().len(), 1, "February begins");
 }
 
 #[test]
-fn a_crossing_is_told_once_in_each_period_and_to_whoever_submits_from_then_on() {
+fn threshold_is_audited_once_per_period_and_warns_submitters() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     set(
         &mut world,
@@ -124,27 +128,30 @@ fn a_crossing_is_told_once_in_each_period_and_to_whoever_submits_from_then_on() 
     };
     assert_eq!(warnings(&mut world), Vec::<String>::new());
     world.plan_and_place();
-    pass(&mut world, 2 * HOUR_US);
+    advance(&mut world, 2 * HOUR_US);
     let warn = ("budget.warn".to_owned(), "all".to_owned());
     let reached = ("budget.reached".to_owned(), "all".to_owned());
-    assert_eq!(told(&world), std::slice::from_ref(&warn));
+    assert_eq!(audited(&world), std::slice::from_ref(&warn));
     assert_eq!(
         warnings(&mut world),
         [
             "budget all of tenant default: 50 % is spent, 5.00 of 10.00 USD, in the week from 1970-01-01 UTC; at this rate it is spent on 1970-01-01 04:00 UTC"
         ]
     );
-    pass(&mut world, HOUR_US);
-    pass(&mut world, HOUR_US);
-    assert_eq!(told(&world), [warn.clone(), reached.clone()]);
+    advance(&mut world, HOUR_US);
+    advance(&mut world, HOUR_US);
+    assert_eq!(audited(&world), [warn.clone(), reached.clone()]);
     assert_eq!(warnings(&mut world).len(), 1, "it warns and does not stop");
     // The platform was down over two ends of weeks: each crossing of the week that is now is told.
-    pass(&mut world, 14 * 24 * HOUR_US);
-    assert_eq!(told(&world), [warn.clone(), reached.clone(), warn, reached]);
+    advance(&mut world, 14 * 24 * HOUR_US);
+    assert_eq!(
+        audited(&world),
+        [warn.clone(), reached.clone(), warn, reached]
+    );
 }
 
 #[test]
-fn a_run_draws_on_its_tags_and_on_every_tenant_above_it() {
+fn run_is_charged_to_tag_and_ancestor_budgets() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     for tenant in ["lab", "nlp"] {
         world.tenant(tenant);
@@ -154,16 +161,16 @@ fn a_run_draws_on_its_tags_and_on_every_tenant_above_it() {
         parent: ParentChange::Under(tenant_name("lab")),
         weight: None,
     }));
-    let of = |name: &str, tenant: &str| Budget {
+    let tenant_budget = |name: &str, tenant: &str| Budget {
         name: name.to_owned(),
         scope: BudgetScope::Tenant(tenant_name(tenant)),
         ..hours(100)
     };
     for budget in [
-        of("lab", "lab"),
-        of("nlp", "nlp"),
-        of_tag("tag-a", "a", 1),
-        of_tag("tag-b", "b", 100),
+        tenant_budget("lab", "lab"),
+        tenant_budget("nlp", "nlp"),
+        tag_budget("tag-a", "a", 1),
+        tag_budget("tag-b", "b", 100),
     ] {
         set(&mut world, budget);
     }
@@ -178,7 +185,7 @@ fn a_run_draws_on_its_tags_and_on_every_tenant_above_it() {
         world.submit_for("nlp", tagged("a")),
         world.submit_for("nlp", tagged("b")),
     );
-    pass(&mut world, HOUR_US);
+    advance(&mut world, HOUR_US);
     let spent = |world: &World, name: &str| spent_micro(world, name) / 2_500_000;
     let all = |world: &World| ["lab", "nlp", "tag-a", "tag-b"].map(|name| spent(world, name));
     assert_eq!(all(&world), [2, 1, 1, 1]);
@@ -189,7 +196,7 @@ fn a_run_draws_on_its_tags_and_on_every_tenant_above_it() {
     );
     assert_eq!(
         explain(&world.state, world.run(late)).tier,
-        Tier::OverBudget
+        WaitKind::OverBudget
     );
     // What it spent goes with a tenant that moves.
     world.accept(Command::SetTenant(commands::SetTenant {
@@ -198,12 +205,12 @@ fn a_run_draws_on_its_tags_and_on_every_tenant_above_it() {
         weight: None,
     }));
     assert_eq!(all(&world), [1, 1, 1, 1]);
-    pass(&mut world, HOUR_US);
+    advance(&mut world, HOUR_US);
     assert_eq!(all(&world), [2, 3, 2, 3]);
 }
 
 #[test]
-fn a_budget_that_is_set_late_counts_what_was_spent_in_its_period() {
+fn new_budget_includes_earlier_spend_in_period() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let first = world.submit(gpus(2));
     world.plan_and_place();
@@ -212,33 +219,37 @@ fn a_budget_that_is_set_late_counts_what_was_spent_in_its_period() {
     world.submit(gpus(1));
     world.plan_and_place();
     world.now_us += HOUR_US;
-    let waits = world.submit(gpus(2));
+    let queued = world.submit(gpus(2));
     let preview = world
         .state
-        .budget_to_be(&hours(3))
+        .preview_budget(&hours(3))
         .expect("it may be set so");
-    assert_eq!(world.state.held_back_by(&preview), [waits]);
-    let larger = world.state.budget_to_be(&hours(4)).expect("and so");
-    assert_eq!(world.state.held_back_by(&larger), Vec::<RunId>::new());
+    assert_eq!(world.state.runs_blocked_by(&preview), [queued]);
+    let larger = world.state.preview_budget(&hours(4)).expect("and so");
+    assert_eq!(world.state.runs_blocked_by(&larger), Vec::<RunId>::new());
     set(&mut world, hours(3));
     assert_eq!(spent_micro(&world, "all"), 7_500_000);
-    assert_eq!(told(&world).len(), 2, "both at once");
+    assert_eq!(audited(&world).len(), 2, "both at once");
     set(&mut world, hours(4));
-    assert_eq!(told(&world).len(), 2, "what is still so is not told again");
+    assert_eq!(
+        audited(&world).len(),
+        2,
+        "what is still so is not told again"
+    );
     assert!(
         !world
             .state
-            .is_stopped(&TenantName::default_tenant(), &gpus(1))
+            .is_budget_blocked(&TenantName::default_tenant(), &gpus(1))
     );
-    pass(&mut world, HOUR_US);
-    assert_eq!(told(&world).len(), 3, "the larger amount is reached");
+    advance(&mut world, HOUR_US);
+    assert_eq!(audited(&world).len(), 3, "the larger amount is reached");
     let once = Budget {
         name: "once".to_owned(),
         period: BudgetPeriod::Once,
         ..hours(100)
     };
     set(&mut world, once.clone());
-    pass(&mut world, HOUR_US);
+    advance(&mut world, HOUR_US);
     set(
         &mut world,
         Budget {
@@ -261,7 +272,7 @@ fn a_budget_that_is_set_late_counts_what_was_spent_in_its_period() {
 }
 
 #[test]
-fn a_price_that_changes_changes_what_is_spent_from_its_moment_on() {
+fn scheduled_price_affects_spend_from_its_start_time() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     set(&mut world, hours(100));
     world.submit(gpus(1));
@@ -275,12 +286,12 @@ fn a_price_that_changes_changes_what_is_spent_from_its_moment_on() {
         });
     });
     // Late, as when the coordinator was down.
-    pass(&mut world, 3 * HOUR_US);
+    advance(&mut world, 3 * HOUR_US);
     assert_eq!(spent_micro(&world, "all"), 2_500_000 + 2 * 5_000_000);
 }
 
 #[test]
-fn a_run_over_budget_has_nobody_stopped_for_it() {
+fn over_budget_run_does_not_preempt() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.quota("nlp", 1, None, None);
     let borrower = world.submit_for("guests", gpus(1));
@@ -315,13 +326,13 @@ fn a_run_over_budget_has_nobody_stopped_for_it() {
 }
 
 #[test]
-fn budgets_that_say_nothing_are_refused_with_what_is_allowed() {
+fn rejects_invalid_budgets() {
     let mut world = World::new();
     let tag = |key: &str, value: &str| BudgetScope::Tag {
         key: key.to_owned(),
         value: value.to_owned(),
     };
-    for (budget, words) in [
+    for (budget, message) in [
         (
             Budget {
                 name: "Not A Name".to_owned(),
@@ -359,19 +370,19 @@ fn budgets_that_say_nothing_are_refused_with_what_is_allowed() {
             "tag project=\"\" is not valid",
         ),
     ] {
-        let refusal = world.refuse(Command::SetBudget(commands::SetBudget {
+        let rejection = world.reject(Command::SetBudget(commands::SetBudget {
             budget: Box::new(budget),
         }));
-        assert_eq!(refusal.message, words);
+        assert_eq!(rejection.message, message);
     }
-    let refusal = world.refuse(Command::RemoveBudget(commands::RemoveBudget {
+    let rejection = world.reject(Command::RemoveBudget(commands::RemoveBudget {
         name: "none".to_owned(),
     }));
-    assert_eq!(refusal.message, "budget \"none\" does not exist");
+    assert_eq!(rejection.message, "budget \"none\" does not exist");
 }
 
 #[test]
-fn a_clock_that_jumps_beyond_the_calendar_ends() {
+fn budget_rollover_terminates_at_max_timestamp() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     set(
         &mut world,
@@ -384,5 +395,5 @@ fn a_clock_that_jumps_beyond_the_calendar_ends() {
     world.plan_and_place();
     world.now_us = u64::MAX;
     world.accept(Command::Tick);
-    assert!(!world.state.is_due(u64::MAX));
+    assert!(!world.state.has_due_cost_event(u64::MAX));
 }

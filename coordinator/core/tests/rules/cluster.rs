@@ -1,6 +1,6 @@
 //! Joining and leaving: a token lets in one party, of its kind, in time.
 
-use coordinator_core::cluster::{Holder, JoinToken, Joiner};
+use coordinator_core::cluster::{CredentialHolder, JoinToken, Joiner};
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
@@ -28,7 +28,7 @@ fn join(credential: &str, address: Option<&str>, feature_level: u32) -> Command 
     })
 }
 
-fn founded() -> Cluster {
+fn bootstrap() -> Cluster {
     let mut cluster = Cluster::default();
     cluster.accept(Command::FoundCluster(commands::FoundCluster {
         address: "one:7477".to_owned(),
@@ -65,17 +65,17 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn refuse(&mut self, command: Command) -> String {
+    fn reject(&mut self, command: Command) -> String {
         match self.apply(command) {
-            Event::Rejected { refusal } => refusal.message,
+            Event::Rejected { refusal: rejection } => rejection.message,
             other => panic!("{other:?} where a refusal was due"),
         }
     }
 }
 
 #[test]
-fn a_join_token_lets_in_one_coordinator_and_no_second() {
-    let mut cluster = founded();
+fn join_token_is_single_use() {
+    let mut cluster = bootstrap();
     cluster.accept(token(Joiner::Coordinator, HOUR_US));
     let joined = cluster.accept(join("second", Some("two:7477"), 1));
     let expected = Event::Joined {
@@ -83,49 +83,51 @@ fn a_join_token_lets_in_one_coordinator_and_no_second() {
         coordinator: Some(2),
     };
     assert_eq!(joined, expected);
-    let known = cluster.state.cluster();
-    assert!(known.knows("second", &Holder::Coordinator { id: 2 }));
-    assert!(!known.knows("second", &Holder::Coordinator { id: 1 }));
-    let refused = cluster.refuse(join("third", Some("three:7477"), 1));
-    assert_eq!(refused, "the join token is unknown, used or expired");
+    let membership = cluster.state.cluster();
+    assert!(membership.is_credential_of("second", &CredentialHolder::Coordinator { id: 2 }));
+    assert!(!membership.is_credential_of("second", &CredentialHolder::Coordinator { id: 1 }));
+    let error = cluster.reject(join("third", Some("three:7477"), 1));
+    assert_eq!(error, "the join token is unknown, used or expired");
 }
 
 #[test]
-fn a_join_token_is_bound_to_its_role_and_its_hour() {
-    let mut cluster = founded();
+fn join_token_enforces_role_and_expiry() {
+    let mut cluster = bootstrap();
     let node = node_name("node-7");
     cluster.accept(token(Joiner::Agent { node: node.clone() }, HOUR_US));
-    let refused = cluster.refuse(join("x", Some("two:7477"), 1));
-    assert_eq!(refused, "this join token is for an agent");
+    let error = cluster.reject(join("x", Some("two:7477"), 1));
+    assert_eq!(error, "this join token is for an agent");
     cluster.now_us = HOUR_US;
-    let refused = cluster.refuse(join("x", None, 1));
-    assert_eq!(refused, "the join token is unknown, used or expired");
-    let refused = cluster.refuse(token(Joiner::Coordinator, 2 * HOUR_US + 1));
-    assert_eq!(refused, "the join token's time is out of range");
+    let error = cluster.reject(join("x", None, 1));
+    assert_eq!(error, "the join token is unknown, used or expired");
+    let error = cluster.reject(token(Joiner::Coordinator, 2 * HOUR_US + 1));
+    assert_eq!(error, "the join token's time is out of range");
     cluster.accept(token(Joiner::Agent { node: node.clone() }, 2 * HOUR_US));
     cluster.accept(join("seven", None, 1));
-    let holder = Holder::Agent { node: node.clone() };
-    assert!(cluster.state.cluster().knows("seven", &holder));
+    let holder = CredentialHolder::Agent { node: node.clone() };
+    assert!(cluster.state.cluster().is_credential_of("seven", &holder));
     cluster.accept(Command::RevokeAgent(commands::RevokeAgent { node }));
-    assert!(!cluster.state.cluster().knows("seven", &holder));
+    assert!(!cluster.state.cluster().is_credential_of("seven", &holder));
 }
 
 #[test]
-fn a_node_that_joins_again_is_known_by_its_new_credential_alone() {
-    let mut cluster = founded();
+fn rejoining_node_invalidates_old_credential() {
+    let mut cluster = bootstrap();
     let node = node_name("node-7");
     for credential in ["old", "new"] {
         cluster.accept(token(Joiner::Agent { node: node.clone() }, HOUR_US));
         cluster.accept(join(credential, None, 1));
     }
-    let holder = Holder::Agent { node };
-    let known = cluster.state.cluster();
-    assert!(known.knows("new", &holder) && !known.knows("old", &holder));
+    let holder = CredentialHolder::Agent { node };
+    let membership = cluster.state.cluster();
+    assert!(
+        membership.is_credential_of("new", &holder) && !membership.is_credential_of("old", &holder)
+    );
 }
 
 #[test]
-fn a_removed_coordinator_is_not_known_and_its_id_is_not_given_again() {
-    let mut cluster = founded();
+fn removed_coordinator_loses_credential_and_id_is_not_reused() {
+    let mut cluster = bootstrap();
     cluster.accept(token(Joiner::Coordinator, HOUR_US));
     cluster.accept(join("second", Some("two:7477"), 1));
     cluster.accept(Command::RemoveCoordinator(commands::RemoveCoordinator {
@@ -144,8 +146,8 @@ fn a_removed_coordinator_is_not_known_and_its_id_is_not_given_again() {
 }
 
 #[test]
-fn whoever_goes_on_alone_knows_the_agents_and_no_other_coordinator() {
-    let mut cluster = founded();
+fn recovery_keeps_agents_and_drops_other_coordinators() {
+    let mut cluster = bootstrap();
     cluster.accept(token(Joiner::Coordinator, HOUR_US));
     cluster.accept(join("second", Some("two:7477"), 1));
     let node = node_name("node-7");
@@ -157,22 +159,25 @@ fn whoever_goes_on_alone_knows_the_agents_and_no_other_coordinator() {
             reason: "fire".to_owned(),
         })
     };
-    assert_eq!(cluster.refuse(recover(3)), "coordinator 3 does not exist");
+    assert_eq!(cluster.reject(recover(3)), "coordinator 3 does not exist");
     cluster.accept(recover(2));
-    let known = cluster.state.cluster();
-    assert_eq!(known.coordinators.keys().copied().collect::<Vec<_>>(), [2]);
-    assert!(!known.credentials.contains_key("first"));
-    assert!(known.knows("seven", &Holder::Agent { node }));
+    let membership = cluster.state.cluster();
+    assert_eq!(
+        membership.coordinators.keys().copied().collect::<Vec<_>>(),
+        [2]
+    );
+    assert!(!membership.credentials.contains_key("first"));
+    assert!(membership.is_credential_of("seven", &CredentialHolder::Agent { node }));
 }
 
 #[test]
-fn the_feature_level_follows_the_oldest_program_and_never_falls() {
-    let mut cluster = founded();
+fn cluster_feature_level_never_decreases() {
+    let mut cluster = bootstrap();
     assert_eq!(cluster.state.cluster().feature_level, 1);
     cluster.accept(token(Joiner::Coordinator, HOUR_US));
-    let refused = cluster.refuse(join("second", Some("two:7477"), 0));
+    let error = cluster.reject(join("second", Some("two:7477"), 0));
     assert_eq!(
-        refused,
+        error,
         "this program supports feature level 0, and the cluster is at 1"
     );
     cluster.accept(Command::SetCoordinator(commands::SetCoordinator {
@@ -184,17 +189,17 @@ fn the_feature_level_follows_the_oldest_program_and_never_falls() {
 }
 
 #[test]
-fn an_address_is_a_host_and_a_port() {
-    let mut cluster = founded();
-    for wrong in ["", "one", "one:0", "one:99999", "a b:1", ":7477", "x/y:1"] {
+fn coordinator_address_requires_host_and_port() {
+    let mut cluster = bootstrap();
+    for invalid in ["", "one", "one:0", "one:99999", "a b:1", ":7477", "x/y:1"] {
         let command = Command::SetCoordinator(commands::SetCoordinator {
             id: 1,
-            address: wrong.to_owned(),
+            address: invalid.to_owned(),
             feature_level: 1,
         });
         assert_eq!(
-            cluster.refuse(command),
-            format!("{wrong:?} is not an address")
+            cluster.reject(command),
+            format!("{invalid:?} is not an address")
         );
     }
     for good in ["10.0.0.1:7477", "[::1]:1", "host.example:65535"] {
@@ -207,14 +212,14 @@ fn an_address_is_a_host_and_a_port() {
 }
 
 #[test]
-fn what_was_lost_with_the_end_of_a_log_is_not_given_again() {
+fn ids_and_epochs_are_not_reused_after_log_loss() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let before = world.submit(gpus(1));
     world.place_on(before, &[("node-1", &[0])]);
     let epoch = world.attempt(before).epoch;
-    let moment_us = 1_700_000_000_000_000;
-    world.now_us = moment_us;
-    world.state.begin_anew(moment_us);
+    let restore_us = 1_700_000_000_000_000;
+    world.now_us = restore_us;
+    world.state.reset_after_restore(restore_us);
     assert!(world.state.violations().is_empty());
     // Nobody has heard either node yet.
     let run = world.submit(gpus(1));
@@ -224,7 +229,7 @@ fn what_was_lost_with_the_end_of_a_log_is_not_given_again() {
     assert_eq!(world.plan_and_place(), [run]);
     let attempt = world.attempt(run);
     assert_eq!(attempt.members[0].node, node_name("node-2"));
-    assert!(attempt.epoch.0 >= moment_us && attempt.epoch > epoch);
+    assert!(attempt.epoch.0 >= restore_us && attempt.epoch > epoch);
     // Whoever comes back goes on with what it has.
     world.join(describe("node-1", "default", "2xA100-80G"));
     assert_eq!(world.attempt(before).epoch, epoch);
@@ -232,16 +237,16 @@ fn what_was_lost_with_the_end_of_a_log_is_not_given_again() {
 }
 
 #[test]
-fn epochs_go_on_behind_those_that_agents_have_met() {
+fn epoch_advances_past_those_seen_by_agents() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    let pass = |epoch| {
+    let advance = |epoch| {
         Command::PassEpoch(commands::PassEpoch {
             epoch: Epoch(epoch),
         })
     };
-    world.accept(pass(41));
+    world.accept(advance(41));
     assert_eq!(world.state.highest_epoch().0, 41);
-    world.accept(pass(7));
+    world.accept(advance(7));
     assert_eq!(world.state.highest_epoch().0, 41);
-    world.refuse(pass(u64::MAX));
+    world.reject(advance(u64::MAX));
 }

@@ -32,20 +32,20 @@ fn spent_micro(world: &World) -> u64 {
     charge_micro(world.state.budget("all").unwrap().meter.spent(world.now_us))
 }
 
-fn pass_hours(world: &mut World, hours: u64) {
+fn advance_hours(world: &mut World, hours: u64) {
     world.now_us += hours * HOUR_US;
     world.accept(Command::Tick);
 }
 
 #[test]
-fn a_new_time_zone_moves_the_period_of_a_budget_and_counts_it_again() {
+fn time_zone_change_shifts_and_recomputes_budget_period() {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     adopt(&mut world, PEOPLE_LEVEL);
     world.now_us = 31 * DAY_US - 5 * HOUR_US;
     set_monthly_budget(&mut world);
     world.submit(gpus(1));
     world.plan_and_place();
-    pass_hours(&mut world, 4);
+    advance_hours(&mut world, 4);
     assert_eq!(spent_micro(&world), 10_000_000);
     world.set_policy(|policy| {
         policy.time_zone = Zone {
@@ -68,7 +68,7 @@ fn a_new_time_zone_moves_the_period_of_a_budget_and_counts_it_again() {
 }
 
 #[test]
-fn the_largest_discount_is_charged_from_its_moment_on_and_follows_a_tenant_that_moves() {
+fn largest_discount_applies_and_tracks_tenant_moves() {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     world.tenant("research");
     set_monthly_budget(&mut world);
@@ -81,15 +81,15 @@ fn the_largest_discount_is_charged_from_its_moment_on_and_follows_a_tenant_that_
     });
     let run = world.submit(gpus(1));
     world.plan_and_place();
-    pass_hours(&mut world, 1);
+    advance_hours(&mut world, 1);
     world.accept(Command::SetTenant(commands::SetTenant {
         tenant: TenantName::default_tenant(),
         parent: ParentChange::Under(tenant_name("research")),
         weight: None,
     }));
-    pass_hours(&mut world, 1);
+    advance_hours(&mut world, 1);
     world.set_policy(|policy| policy.finance.discounts.clear());
-    pass_hours(&mut world, 1);
+    advance_hours(&mut world, 1);
     world.end(run, 0, EndKind::Exited { code: 0 });
     let costs: Vec<u64> = world.ledger().iter().map(LedgerRow::cost_micro).collect();
     assert_eq!(costs, [2_250_000, 1_250_000, 2_500_000]);
@@ -97,7 +97,7 @@ fn the_largest_discount_is_charged_from_its_moment_on_and_follows_a_tenant_that_
 }
 
 #[test]
-fn a_priority_class_has_its_discount() {
+fn applies_priority_class_discount() {
     let mut policy = Policy::default();
     policy
         .finance
@@ -119,7 +119,7 @@ fn a_priority_class_has_its_discount() {
 }
 
 #[test]
-fn rules_that_could_never_match_are_refused() {
+fn rejects_invalid_finance_rules() {
     let mut world = World::new();
     for (finance, message) in [
         (
@@ -143,19 +143,22 @@ fn rules_that_could_never_match_are_refused() {
             finance: serde_json::from_str(finance).unwrap(),
             ..Policy::default()
         });
-        let refusal = world.refuse(Command::SetPolicy(commands::SetPolicy { policy }));
-        assert!(refusal.message.contains(message), "{finance}: {refusal:?}");
+        let rejection = world.reject(Command::SetPolicy(commands::SetPolicy { policy }));
+        assert!(
+            rejection.message.contains(message),
+            "{finance}: {rejection:?}"
+        );
     }
 }
 
 #[test]
-fn changes_of_prices_and_devices_are_recorded_once_the_rules_are_adopted() {
+fn records_price_and_device_history_after_feature_upgrade() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     adopt(&mut world, PEOPLE_LEVEL - 1);
     assert_eq!(world.state.finance_history(), &FinanceHistory::default());
     let start_us = world.now_us;
     adopt(&mut world, PEOPLE_LEVEL);
-    pass_hours(&mut world, 1);
+    advance_hours(&mut world, 1);
     world.set_policy(|policy| {
         policy.scheduled_prices.push(ScheduledPrice {
             from_us: start_us + 2 * HOUR_US,
@@ -163,12 +166,12 @@ fn changes_of_prices_and_devices_are_recorded_once_the_rules_are_adopted() {
             price_per_gpu_hour_micro: 7,
         });
     });
-    pass_hours(&mut world, 2);
+    advance_hours(&mut world, 2);
     world.accept(Command::LoseNode(commands::LoseNode {
         node: node_name("node-1"),
         silent_since_us: None,
     }));
-    pass_hours(&mut world, 1);
+    advance_hours(&mut world, 1);
     world.join(describe("node-1", "default", "1xA100-80G"));
 
     let history = world.state.finance_history();

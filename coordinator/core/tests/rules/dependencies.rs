@@ -1,11 +1,11 @@
 //! Runs that follow others.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::explain::{WaitKind, explain};
 use coordinator_scheduler::plan;
 use platform_spec::{RunId, Submission, WorkloadSpec};
 
@@ -33,7 +33,7 @@ fn place_and_end(world: &mut World, run: RunId, kind: EndKind) -> Vec<Event> {
 }
 
 #[test]
-fn a_run_that_follows_another_is_held_until_that_has_ended_as_asked() {
+fn run_is_held_until_dependency_condition_is_met() {
     for (condition, end, outcome) in [
         ("ok", EndKind::Exited { code: 0 }, None),
         ("any", EndKind::Exited { code: 0 }, None),
@@ -57,12 +57,12 @@ fn a_run_that_follows_another_is_held_until_that_has_ended_as_asked() {
 }
 
 #[test]
-fn what_can_never_start_ends_with_its_reason_and_so_does_all_that_follows_it() {
+fn failed_dependency_cancels_dependents_transitively() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(gpus(1));
     let second = world.submit(after(&[&ok(first)], gpus(1)));
     let third = world.submit(after(&[&ok(second)], gpus(1)));
-    let however = world.submit(after(&[&any(third)], gpus(1)));
+    let after_any = world.submit(after(&[&any(third)], gpus(1)));
     let events = place_and_end(&mut world, first, EndKind::Exited { code: 1 });
     assert!(events.contains(&Event::RunEnded { run: third }));
     let cancelled = |world: &World, run| world.run(run).cancelled.clone().expect("cancelled");
@@ -78,11 +78,11 @@ fn what_can_never_start_ends_with_its_reason_and_so_does_all_that_follows_it() {
             "{second}, whose success it was to follow, has been cancelled"
         ))
     );
-    assert_eq!(world.run(however).phase, RunPhase::Queued);
+    assert_eq!(world.run(after_any).phase, RunPhase::Queued);
 }
 
 #[test]
-fn a_retried_run_holds_its_followers_until_its_last_try() {
+fn dependents_stay_held_during_retries() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(WorkloadSpec {
         retries: 1,
@@ -99,22 +99,22 @@ fn a_retried_run_holds_its_followers_until_its_last_try() {
 }
 
 #[test]
-fn a_run_may_follow_several_and_keeps_the_place_its_submission_gave_it() {
+fn run_with_multiple_dependencies_keeps_submission_order() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let first = world.submit(gpus(1));
     let second = world.submit(gpus(1));
-    let follower = world.submit(after(&[&ok(first), &any(second), &ok(first)], gpus(2)));
+    let dependent = world.submit(after(&[&ok(first), &any(second), &ok(first)], gpus(2)));
     let later = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), vec![first, second]);
     world.end(first, 0, EndKind::Exited { code: 0 });
-    assert_eq!(world.run(follower).phase, RunPhase::Held);
+    assert_eq!(world.run(dependent).phase, RunPhase::Held);
     world.end(second, 0, EndKind::Exited { code: 9 });
-    assert_eq!(world.plan_and_place(), vec![follower]);
+    assert_eq!(world.plan_and_place(), vec![dependent]);
     assert_eq!(world.run(later).phase, RunPhase::Queued);
 }
 
 #[test]
-fn what_has_ended_already_is_no_wait_and_what_has_failed_already_is_refused() {
+fn ended_dependencies_are_resolved_at_submission() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let good = world.submit(gpus(1));
     place_and_end(&mut world, good, EndKind::Exited { code: 0 });
@@ -122,42 +122,45 @@ fn what_has_ended_already_is_no_wait_and_what_has_failed_already_is_refused() {
     place_and_end(&mut world, bad, EndKind::Exited { code: 1 });
     let stopped = world.submit(gpus(1));
     world.cancel(stopped);
-    let follower = world.submit(after(&[&ok(good), &any(bad), &any(stopped)], gpus(1)));
-    assert_eq!(world.run(follower).phase, RunPhase::Queued);
-    for (run, word) in [(bad, "failed"), (stopped, "been cancelled")] {
-        let refusal = world.refuse(submit(after(&[&ok(run)], gpus(1))));
-        assert_eq!(refusal.kind, RefusalKind::Refused);
+    let dependent = world.submit(after(&[&ok(good), &any(bad), &any(stopped)], gpus(1)));
+    assert_eq!(world.run(dependent).phase, RunPhase::Queued);
+    for (run, outcome) in [(bad, "failed"), (stopped, "been cancelled")] {
+        let rejection = world.reject(submit(after(&[&ok(run)], gpus(1))));
+        assert_eq!(rejection.kind, RejectionKind::Refused);
         assert_eq!(
-            refusal.message,
-            format!("{run} has {word} already, so what follows its success can never start")
+            rejection.message,
+            format!("{run} has {outcome} already, so what follows its success can never start")
         );
     }
 }
 
 #[test]
-fn a_run_of_another_tenant_is_not_told_from_none() {
+fn other_tenants_run_is_reported_as_not_found() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let secret = world.submit_for("vision", gpus(1));
     let unknown = RunId(secret.0 + 1);
-    let refusal = |world: &mut World, run| world.refuse(submit(after(&[&any(run)], gpus(1))));
-    let (of_others, of_none) = (refusal(&mut world, secret), refusal(&mut world, unknown));
-    assert_eq!(of_others.kind, RefusalKind::NotFound);
-    assert_eq!(of_others.message, format!("{secret} does not exist"));
-    assert_eq!(of_none.message, format!("{unknown} does not exist"));
+    let rejection = |world: &mut World, run| world.reject(submit(after(&[&any(run)], gpus(1))));
+    let (foreign, missing) = (
+        rejection(&mut world, secret),
+        rejection(&mut world, unknown),
+    );
+    assert_eq!(foreign.kind, RejectionKind::NotFound);
+    assert_eq!(foreign.message, format!("{secret} does not exist"));
+    assert_eq!(missing.message, format!("{unknown} does not exist"));
     assert_eq!(
-        (of_others.kind, of_others.allowed, of_others.hint),
-        (of_none.kind, of_none.allowed, of_none.hint)
+        (foreign.kind, foreign.allowed, foreign.hint),
+        (missing.kind, missing.allowed, missing.hint)
     );
 }
 
 #[test]
-fn no_cycle_can_be_made_for_a_run_follows_only_what_exists_already() {
+fn rejects_dependency_on_self_or_future_run() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(gpus(1));
     // The id it will have itself, and the one after it.
     for ahead in 1..=2 {
-        let refusal = world.refuse(submit(after(&[&any(RunId(first.0 + ahead))], gpus(1))));
-        assert_eq!(refusal.kind, RefusalKind::NotFound);
+        let rejection = world.reject(submit(after(&[&any(RunId(first.0 + ahead))], gpus(1))));
+        assert_eq!(rejection.kind, RejectionKind::NotFound);
     }
     let second = world.submit(after(&[&any(first)], gpus(1)));
     let after = &world.run(second).spec.after;
@@ -165,17 +168,17 @@ fn no_cycle_can_be_made_for_a_run_follows_only_what_exists_already() {
 }
 
 #[test]
-fn a_hundred_may_be_followed_and_no_more() {
+fn limits_dependencies_to_one_hundred() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = any(world.submit(gpus(1)));
     world.submit(after(&[first.as_str(); 100], gpus(1)));
-    let refusal = world.refuse(submit(after(&[first.as_str(); 101], gpus(1))));
-    assert_eq!(refusal.message, "the run is to follow 101 others");
-    assert_eq!(refusal.allowed.as_deref(), Some("at most 100"));
+    let rejection = world.reject(submit(after(&[first.as_str(); 101], gpus(1))));
+    assert_eq!(rejection.message, "the run is to follow 101 others");
+    assert_eq!(rejection.allowed.as_deref(), Some("at most 100"));
 }
 
 #[test]
-fn a_held_run_can_be_cancelled_and_takes_its_followers_with_it() {
+fn cancelling_held_run_cancels_dependents() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(gpus(1));
     let second = world.submit(after(&[&ok(first)], gpus(1)));
@@ -188,7 +191,7 @@ fn a_held_run_can_be_cancelled_and_takes_its_followers_with_it() {
 }
 
 #[test]
-fn a_line_of_ten_thousand_ends_at_once_when_its_first_does() {
+fn cancellation_propagates_through_long_chain_in_one_entry() {
     let mut state = State::default();
     let world = World::with_nodes(&[("node-1", "A100-80G")]);
     let mut index = 0;
@@ -226,13 +229,13 @@ fn a_line_of_ten_thousand_ends_at_once_when_its_first_does() {
 }
 
 #[test]
-fn explain_says_what_a_held_run_waits_for() {
+fn explain_lists_pending_dependencies() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(gpus(1));
     let second = world.submit(after(&[&ok(first)], gpus(1)));
     let third = world.submit(after(&[&any(second), &ok(first)], gpus(1)));
     let waiting = explain(&world.state, world.run(third));
-    assert_eq!(waiting.tier, Tier::Held);
+    assert_eq!(waiting.tier, WaitKind::Held);
     assert_eq!(
         waiting.summary,
         format!("starts once {second} has ended and {first} has succeeded")
@@ -253,7 +256,7 @@ fn explain_says_what_a_held_run_waits_for() {
 }
 
 #[test]
-fn a_start_deadline_ends_a_held_run_too_and_tells_who_follows() {
+fn start_deadline_cancels_held_run_and_releases_dependents() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.submit(gpus(1));
     assert_eq!(world.plan_and_place(), vec![first]);
@@ -263,13 +266,13 @@ fn a_start_deadline_ends_a_held_run_too_and_tells_who_follows() {
     };
     let held = world.submit(late(after(&[&ok(first)], gpus(1))));
     let queued = world.submit(late(gpus(1)));
-    let followers = [held, queued].map(|run| world.submit(after(&[&any(run)], gpus(1))));
+    let dependents = [held, queued].map(|run| world.submit(after(&[&any(run)], gpus(1))));
     world.now_us += 5_000_000;
     world.apply(Command::Tick);
     for run in [held, queued] {
         assert_eq!(world.outcome(run), Some(RunOutcome::Cancelled));
     }
-    for run in followers {
+    for run in dependents {
         assert_eq!(world.run(run).phase, RunPhase::Queued);
     }
 }

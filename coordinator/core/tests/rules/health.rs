@@ -1,6 +1,6 @@
 //! Faults of devices and nodes: who stops for them, who is placed elsewhere, and what ends them.
 
-use coordinator_admission::{NodeDescription, RefusalKind};
+use coordinator_admission::{NodeDescription, RejectionKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::NodeCondition;
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
@@ -22,7 +22,7 @@ fn fault(index: Option<u32>, name: &str) -> Fault {
     }
 }
 
-fn tell(world: &mut World, faults: &[Fault]) -> Vec<Event> {
+fn report_faults(world: &mut World, faults: &[Fault]) -> Vec<Event> {
     world.accept(Command::NoteFaults(commands::NoteFaults {
         node: node_name("node-1"),
         faults: faults.to_vec(),
@@ -30,20 +30,20 @@ fn tell(world: &mut World, faults: &[Fault]) -> Vec<Event> {
 }
 
 fn nodes_of(world: &World, run: RunId) -> Vec<String> {
-    let members = world.attempt(run).members.iter();
-    members.map(|member| member.node.to_string()).collect()
+    let ranks = world.attempt(run).members.iter();
+    ranks.map(|rank| rank.node.to_string()).collect()
 }
 
 #[test]
-fn who_holds_a_device_that_broke_goes_on_elsewhere_and_it_is_no_failure_of_theirs() {
+fn device_fault_requeues_run_without_counting_failure() {
     let mut world = world();
     let run = world.submit(gpus(1));
-    let beside = world.submit(gpus(1));
+    let neighbor = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
-    world.place_on(beside, &[("node-1", &[1])]);
-    let events = tell(&mut world, &[fault(Some(0), "xid-79")]);
+    world.place_on(neighbor, &[("node-1", &[1])]);
+    let events = report_faults(&mut world, &[fault(Some(0), "xid-79")]);
     assert!(events.contains(&Event::RunStopping { run }), "{events:?}");
-    assert_eq!(world.attempt(beside).stopping, None);
+    assert_eq!(world.attempt(neighbor).stopping, None);
     match &world.attempt(run).stopping {
         Some(StopReason::Quarantined { why }) => assert_eq!(why, "node-1-gpu-0: it broke"),
         other => panic!("{other:?}"),
@@ -55,21 +55,21 @@ fn who_holds_a_device_that_broke_goes_on_elsewhere_and_it_is_no_failure_of_their
     assert_eq!(world.plan_and_place(), [run]);
     assert_eq!(nodes_of(&world, run), ["node-2"]);
     // Said again it is no news, and writes nothing.
-    assert_eq!(tell(&mut world, &[fault(Some(0), "xid-79")]), []);
+    assert_eq!(report_faults(&mut world, &[fault(Some(0), "xid-79")]), []);
 }
 
 #[test]
-fn a_run_that_breaks_every_device_it_gets_fails_before_it_has_had_them_all() {
+fn run_causing_repeated_device_faults_eventually_fails() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     let run = world.submit(gpus(1));
     let mut broken = 0;
     while world.run(run).phase == RunPhase::Queued {
         assert_eq!(world.plan_and_place(), [run]);
-        let member = world.attempt(run).members[0].clone();
+        let rank = world.attempt(run).members[0].clone();
         world.accept(Command::NoteFaults(commands::NoteFaults {
-            node: member.node,
+            node: rank.node,
             faults: vec![Fault {
-                device: Some(member.devices[0].device.clone()),
+                device: Some(rank.devices[0].device.clone()),
                 ..fault(None, "xid-119")
             }],
         }));
@@ -80,18 +80,18 @@ fn a_run_that_breaks_every_device_it_gets_fails_before_it_has_had_them_all() {
 }
 
 #[test]
-fn a_quarantined_device_is_given_to_nobody_until_an_operator_releases_it() {
+fn quarantined_device_is_unschedulable_until_released() {
     let mut world = world();
-    tell(&mut world, &[fault(Some(0), "remap-failed")]);
+    report_faults(&mut world, &[fault(Some(0), "remap-failed")]);
     // The agent has started again, and knows of nothing.
-    assert_eq!(tell(&mut world, &[]), []);
-    let refusal = {
+    assert_eq!(report_faults(&mut world, &[]), []);
+    let rejection = {
         let run = world.submit(gpus(1));
-        let refusal = world.try_place(placement(run, 1, &[("node-1", &[0])]));
+        let rejection = world.try_place(placement(run, 1, &[("node-1", &[0])]));
         world.cancel(run);
-        refusal
+        rejection
     };
-    assert!(refusal.is_err_and(|why| why.contains("taken")));
+    assert!(rejection.is_err_and(|why| why.contains("taken")));
     let both = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), []);
     let (node, device) = (node_name("node-1"), device("node-1", 0));
@@ -100,65 +100,67 @@ fn a_quarantined_device_is_given_to_nobody_until_an_operator_releases_it() {
         device: device.clone(),
     }));
     assert_eq!(world.plan_and_place(), [both]);
-    let refusal = world.refuse(Command::ReleaseDevice(commands::ReleaseDevice {
+    let rejection = world.reject(Command::ReleaseDevice(commands::ReleaseDevice {
         node,
         device,
     }));
-    assert_eq!(refusal.kind, RefusalKind::Conflict);
+    assert_eq!(rejection.kind, RejectionKind::Conflict);
 }
 
 #[test]
-fn a_device_that_others_use_is_avoided_for_as_long_and_whoever_holds_it_goes_on() {
+fn externally_used_device_is_avoided_without_eviction() {
     let mut world = world();
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
     let used = [0, 1].map(|index| fault(Some(index), "off-platform"));
-    tell(&mut world, &used);
+    report_faults(&mut world, &used);
     assert_eq!(world.attempt(run).stopping, None);
     let later = [(); 2].map(|()| world.submit(gpus(1)));
     assert_eq!(world.plan_and_place(), [later[0]]);
     assert_eq!(nodes_of(&world, later[0]), ["node-2"]);
-    tell(&mut world, &[]);
+    report_faults(&mut world, &[]);
     assert_eq!(world.plan_and_place(), [later[1]]);
 }
 
 #[test]
-fn a_node_whose_disk_is_full_takes_nothing_and_says_why_until_there_is_room() {
+fn node_with_full_disk_is_unschedulable_until_cleared() {
     let mut world = world();
-    tell(&mut world, &[fault(None, "disk-full")]);
+    report_faults(&mut world, &[fault(None, "disk-full")]);
     let node = &world.state.nodes()["node-1"];
     assert_eq!(node.condition, NodeCondition::Ready);
     assert!(!node.is_ready());
-    let words = node.unfit().map(|known| known.fault.words.as_str());
-    assert_eq!(words, Some("it broke"));
+    let message = node
+        .blocking_fault()
+        .map(|entry| entry.fault.words.as_str());
+    assert_eq!(message, Some("it broke"));
     let run = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), []);
-    tell(&mut world, &[]);
+    report_faults(&mut world, &[]);
     assert_eq!(world.plan_and_place(), [run]);
 }
 
 #[test]
-fn the_policy_in_force_says_what_is_done_and_a_node_is_cordoned_once() {
+fn fault_policy_cordons_node_only_once() {
     let mut world = world();
     world.set_policy(|policy| {
         let responses = &mut policy.health.responses;
         responses.insert("disk-full".to_owned(), FaultResponse::Cordon);
     });
-    tell(&mut world, &[fault(None, "disk-full")]);
+    report_faults(&mut world, &[fault(None, "disk-full")]);
     let condition = |world: &World| world.state.nodes()["node-1"].condition.clone();
     let reason = "it broke".to_owned();
     assert_eq!(condition(&world), NodeCondition::Cordoned { reason });
     // An operator's word stands though the fault is still there.
     let node = node_name("node-1");
     world.accept(Command::Uncordon(commands::Uncordon { node }));
-    assert_eq!(tell(&mut world, &[fault(None, "disk-full")]), []);
+    assert_eq!(report_faults(&mut world, &[fault(None, "disk-full")]), []);
     assert_eq!(condition(&world), NodeCondition::Ready);
 }
 
 #[test]
-fn a_restart_of_the_node_ends_a_fault_that_it_mended_and_not_an_operators_word() {
+fn reboot_clears_fault_but_not_manual_quarantine() {
     let mut world = world();
-    tell(&mut world, &[fault(Some(0), "xid-79")]);
+    report_faults(&mut world, &[fault(Some(0), "xid-79")]);
     world.accept(Command::Quarantine(commands::Quarantine {
         node: node_name("node-1"),
         device: device("node-1", 1),
@@ -175,7 +177,7 @@ fn a_restart_of_the_node_ends_a_fault_that_it_mended_and_not_an_operators_word()
     };
     // Until the agent has looked, nobody knows.
     assert_eq!(withheld(&world), [true, true]);
-    tell(&mut world, &[]);
+    report_faults(&mut world, &[]);
     assert_eq!(withheld(&world), [false, true]);
     // The device is taken out, and the operator's word with it.
     world.join(NodeDescription {
@@ -190,19 +192,19 @@ fn a_restart_of_the_node_ends_a_fault_that_it_mended_and_not_an_operators_word()
 }
 
 #[test]
-fn a_device_that_is_not_there_and_a_list_without_end_are_refused() {
+fn rejects_unknown_device_and_oversized_fault_list() {
     let mut world = world();
-    let refusal = world.refuse(Command::Quarantine(commands::Quarantine {
+    let rejection = world.reject(Command::Quarantine(commands::Quarantine {
         node: node_name("node-1"),
         device: device("node-2", 0),
         reason: "a typing error".to_owned(),
     }));
-    assert_eq!(refusal.kind, RefusalKind::NotFound);
+    assert_eq!(rejection.kind, RejectionKind::NotFound);
     assert_eq!(
-        refusal.allowed.as_deref(),
+        rejection.allowed.as_deref(),
         Some("node-1-gpu-0, node-1-gpu-1")
     );
-    world.refuse(Command::NoteFaults(commands::NoteFaults {
+    world.reject(Command::NoteFaults(commands::NoteFaults {
         node: node_name("node-1"),
         faults: vec![fault(None, "odd"); 5_000],
     }));

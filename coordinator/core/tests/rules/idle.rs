@@ -1,11 +1,11 @@
 //! Warnings, justifications and stops of runs whose devices idle, as the log tells of them.
 
-use coordinator_admission::RefusalKind;
-use coordinator_core::commands::{self, Command, DeviceUse, IdleStretch};
+use coordinator_admission::RejectionKind;
+use coordinator_core::commands::{self, Command, DeviceUse, IdleInterval};
 use coordinator_core::runs::{EndKind, RunOutcome, StopReason};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
-use platform_spec::{IdlePolicy, MemberPhase, RunId};
+use platform_spec::{IdlePolicy, RankPhase, RunId};
 
 const SECOND_US: u64 = 1_000_000;
 const MINUTE_US: u64 = 60 * SECOND_US;
@@ -15,7 +15,7 @@ fn world() -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     (world, run)
 }
 
@@ -24,7 +24,7 @@ fn idle(run: RunId, since_us: u64, until_us: u64) -> Command {
         uses: vec![DeviceUse {
             run,
             attempt: 1,
-            idle: Some(IdleStretch { since_us, until_us }),
+            idle: Some(IdleInterval { since_us, until_us }),
         }],
     })
 }
@@ -48,7 +48,7 @@ fn justify(run: RunId, reason: &str, for_ms: Option<u64>) -> Command {
 }
 
 #[test]
-fn an_idle_run_is_warned_with_what_it_cost_and_stopped_as_cancelled_and_not_queued_again() {
+fn idle_run_is_warned_with_cost_then_cancelled() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     let at = |minutes: u64| since_us + minutes * MINUTE_US;
@@ -97,7 +97,7 @@ fn an_idle_run_is_warned_with_what_it_cost_and_stopped_as_cancelled_and_not_queu
 }
 
 #[test]
-fn devices_that_are_used_again_take_the_warning_back() {
+fn gpu_activity_clears_idle_warning() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     world.now_us += 40 * MINUTE_US;
@@ -114,7 +114,7 @@ fn devices_that_are_used_again_take_the_warning_back() {
 }
 
 #[test]
-fn a_justification_holds_the_stop_off_until_it_is_over() {
+fn justification_defers_idle_stop_until_expiry() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     let at = |minutes: u64| since_us + minutes * MINUTE_US;
@@ -147,45 +147,45 @@ fn a_justification_holds_the_stop_off_until_it_is_over() {
 }
 
 #[test]
-fn a_justification_outside_of_the_policy_is_refused_and_says_what_is_allowed() {
+fn rejects_justification_outside_policy() {
     let (mut world, run) = world();
     let day_ms = 24 * 3_600 * 1000;
-    let refusal = world.refuse(justify(run, "for long", Some(2 * day_ms)));
+    let rejection = world.reject(justify(run, "for long", Some(2 * day_ms)));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "a justification for 48 h is not within the policy"
     );
-    assert_eq!(refusal.allowed.as_deref(), Some("up to 24 h"));
+    assert_eq!(rejection.allowed.as_deref(), Some("up to 24 h"));
     let table = [
-        (justify(run, "", None), RefusalKind::Invalid),
-        (justify(run, " \t ", None), RefusalKind::Invalid),
-        (justify(run, &"x".repeat(501), None), RefusalKind::Invalid),
-        (justify(run, "two\nlines", None), RefusalKind::Invalid),
-        (justify(run, "for no time", Some(0)), RefusalKind::Refused),
+        (justify(run, "", None), RejectionKind::Invalid),
+        (justify(run, " \t ", None), RejectionKind::Invalid),
+        (justify(run, &"x".repeat(501), None), RejectionKind::Invalid),
+        (justify(run, "two\nlines", None), RejectionKind::Invalid),
+        (justify(run, "for no time", Some(0)), RejectionKind::Refused),
         (
             justify(run, "for ever", Some(u64::MAX)),
-            RefusalKind::Refused,
+            RejectionKind::Refused,
         ),
-        (justify(RunId(77), "none", None), RefusalKind::NotFound),
+        (justify(RunId(77), "none", None), RejectionKind::NotFound),
     ];
     for (command, kind) in table {
-        assert_eq!(world.refuse(command.clone()).kind, kind, "{command:?}");
+        assert_eq!(world.reject(command.clone()).kind, kind, "{command:?}");
     }
     world.set_policy(|policy| policy.idle.longest_justification_ms = 0);
-    let refusal = world.refuse(justify(run, "why not", None));
+    let rejection = world.reject(justify(run, "why not", None));
     assert_eq!(
-        refusal.allowed.as_deref(),
+        rejection.allowed.as_deref(),
         Some("none: the policy takes no justification")
     );
     world.end(run, 0, EndKind::Exited { code: 0 });
     assert_eq!(
-        world.refuse(justify(run, "late", None)).kind,
-        RefusalKind::Conflict
+        world.reject(justify(run, "late", None)).kind,
+        RejectionKind::Conflict
     );
 }
 
 #[test]
-fn words_about_what_was_not_or_is_not_to_come_change_nothing() {
+fn ignores_invalid_or_stale_idle_reports() {
     let (mut world, run) = world();
     let began_us = world.now_us;
     world.now_us += 200 * MINUTE_US;
@@ -194,7 +194,7 @@ fn words_about_what_was_not_or_is_not_to_come_change_nothing() {
         uses: vec![DeviceUse {
             run,
             attempt: 2,
-            idle: Some(IdleStretch {
+            idle: Some(IdleInterval {
                 since_us: began_us,
                 until_us: now_us,
             }),
@@ -207,9 +207,9 @@ fn words_about_what_was_not_or_is_not_to_come_change_nothing() {
         ("another attempt", other_attempt),
         ("no such run", idle(RunId(77), began_us, now_us)),
     ];
-    for (story, command) in table {
-        assert_eq!(world.accept(command), [], "{story}");
-        assert_eq!(world.attempt(run).idle, None, "{story}");
+    for (case, command) in table {
+        assert_eq!(world.accept(command), [], "{case}");
+        assert_eq!(world.attempt(run).idle, None, "{case}");
     }
     world.cancel(run);
     assert_eq!(
@@ -220,7 +220,7 @@ fn words_about_what_was_not_or_is_not_to_come_change_nothing() {
 }
 
 #[test]
-fn a_shorter_wait_still_leaves_the_notice_between_warning_and_stop() {
+fn shortened_idle_timeout_preserves_notice_period() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     world.now_us += 100 * MINUTE_US;
@@ -239,7 +239,7 @@ fn a_shorter_wait_still_leaves_the_notice_between_warning_and_stop() {
 }
 
 #[test]
-fn a_policy_of_idle_devices_that_cannot_be_is_refused() {
+fn rejects_invalid_idle_policy() {
     let mut world = World::new();
     let good = IdlePolicy::default();
     let table = [
@@ -279,22 +279,22 @@ fn a_policy_of_idle_devices_that_cannot_be_is_refused() {
     for idle in table {
         let mut policy = world.state.policy().clone();
         policy.idle = idle.clone();
-        let refusal = world.refuse(Command::SetPolicy(commands::SetPolicy {
+        let rejection = world.reject(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }));
-        assert_eq!(refusal.kind, RefusalKind::Invalid, "{idle:?}");
-        assert!(refusal.allowed.is_some(), "{idle:?}");
+        assert_eq!(rejection.kind, RejectionKind::Invalid, "{idle:?}");
+        assert!(rejection.allowed.is_some(), "{idle:?}");
     }
 }
 
 #[test]
-fn what_is_known_of_idleness_outlives_a_snapshot() {
+fn idle_state_survives_snapshot() {
     let (mut world, run) = world();
     let since_us = world.now_us;
     world.now_us += 30 * MINUTE_US;
     world.accept(idle(run, since_us, world.now_us));
     world.accept(justify(run, "a demonstration", None));
     let bytes = rmp_serde::to_vec_named(&world.state).expect("it encodes");
-    let read: State = rmp_serde::from_slice(&bytes).expect("it decodes");
-    assert_eq!(read, world.state);
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("it decodes");
+    assert_eq!(decoded, world.state);
 }

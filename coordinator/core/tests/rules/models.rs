@@ -7,7 +7,7 @@ use coordinator_fixtures::*;
 use platform_spec::ModelName;
 
 #[test]
-fn a_number_is_given_once_whatever_the_database_knows() {
+fn version_numbers_are_never_reused() {
     let mut world = World::new();
     let command = |tenant: &str, last_known| {
         Command::NumberModel(commands::NumberModel {
@@ -18,16 +18,16 @@ fn a_number_is_given_once_whatever_the_database_knows() {
         })
     };
     // The third database is empty, and the fourth one older than the platform's numbers.
-    for (last_known, given) in [(0, 1), (1, 2), (0, 3), (9, 10), (0, 11)] {
+    for (last_known, expected) in [(0, 1), (1, 2), (0, 3), (9, 10), (0, 11)] {
         let events = world.accept(command("nlp", last_known));
-        let is_given =
-            matches!(events[0], Event::ModelNumbered { version, .. } if version == given);
-        assert!(is_given, "{events:?}");
+        let is_expected =
+            matches!(events[0], Event::ModelNumbered { version, .. } if version == expected);
+        assert!(is_expected, "{events:?}");
     }
-    let refusal = world.refuse(command("vision", 0));
-    assert!(refusal.message.contains("belongs to tenant nlp"));
+    let rejection = world.reject(command("vision", 0));
+    assert!(rejection.message.contains("belongs to tenant nlp"));
     assert!(
-        refusal
+        rejection
             .hint
             .is_some_and(|hint| hint.contains("churn-vision"))
     );

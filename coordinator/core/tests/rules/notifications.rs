@@ -1,6 +1,6 @@
 //! Notifications: which channel gets which notice. The leader's tests cover the delivery of queues.
 
-use super::pipelines::{FAILURE, SUCCESS, ask, finish, pipeline_spec, step};
+use super::pipelines::{FAILURE, SUCCESS, finish, pipeline_spec, step, submit_step};
 use crate::deployments::rollout::{deploy, model, request, start_replicas, validate};
 use coordinator_admission::releases::DeployRequest;
 use coordinator_core::access::Token;
@@ -9,7 +9,7 @@ use coordinator_core::commands::{
     CancelArray, Command, CreateToken, LoseNode, NoteAccuracy, NoteDrift, NoteFaults, Notify,
     ParentChange, RevokeToken, SetBudget, SetChannel, SetTenant,
 };
-use coordinator_core::deployments::FallenAccuracy;
+use coordinator_core::deployments::AccuracyDrop;
 use coordinator_core::notifications::{
     Audience, ChannelKey, ChannelOwner, ChannelTarget, Notice, Topic,
 };
@@ -76,15 +76,16 @@ fn world() -> World {
 }
 
 /// The owners whose channels hold a notice of this topic.
-fn receivers(world: &World, topic: Topic) -> String {
+fn recipients(world: &World, topic: Topic) -> String {
     let channels = world.state.notifications().channels.iter();
-    let got = channels.filter(|one| {
+    let matching = channels.filter(|one| {
         one.queue
             .waiting()
             .iter()
             .any(|notice| notice.topic == topic)
     });
-    got.map(|one| one.key.owner.to_string())
+    matching
+        .map(|one| one.key.owner.to_string())
         .collect::<Vec<_>>()
         .join(" ")
 }
@@ -103,11 +104,11 @@ fn subjects(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn the_end_of_a_run_goes_to_its_owner_while_they_have_access_and_to_the_team() {
+fn run_end_notifies_team_and_owner_with_access() {
     let mut world = world();
     let run = world.submit(gpus(1));
     finish(&mut world, run, FAILURE);
-    assert_eq!(receivers(&world, Topic::RunEnded), "ana@default team");
+    assert_eq!(recipients(&world, Topic::RunEnded), "ana@default team");
     let notice = notices(&world)[0];
     assert!(notice.title.starts_with("run-1 failed: "), "{notice:?}");
     assert!(notice.text.starts_with("exited with 1"), "{notice:?}");
@@ -123,7 +124,7 @@ fn the_end_of_a_run_goes_to_its_owner_while_they_have_access_and_to_the_team() {
 }
 
 #[test]
-fn an_array_and_a_pipeline_give_one_notice_each() {
+fn array_and_pipeline_notify_once_each() {
     let mut world = world();
     let array = world.submit_array("0-1", gpus(1));
     finish(&mut world, RunId(1), SUCCESS);
@@ -141,9 +142,9 @@ fn an_array_and_a_pipeline_give_one_notice_each() {
     }));
     let pipeline = world.submit(pipeline_spec("nightly"));
     world.plan_and_place();
-    let first = ask(&mut world, step(pipeline, "a"));
+    let first = submit_step(&mut world, step(pipeline, "a"));
     finish(&mut world, first, SUCCESS);
-    ask(&mut world, step(pipeline, "b"));
+    submit_step(&mut world, step(pipeline, "b"));
     world.end(pipeline, 0, FAILURE);
     assert_eq!(
         subjects(&world),
@@ -156,7 +157,7 @@ fn an_array_and_a_pipeline_give_one_notice_each() {
 }
 
 #[test]
-fn a_budget_tells_those_who_may_read_it_once_of_each_level() {
+fn budget_notifies_readers_once_per_threshold() {
     let mut world = world();
     let budget = Box::new(Budget {
         name: "all".to_owned(),
@@ -184,20 +185,20 @@ fn a_budget_tells_those_who_may_read_it_once_of_each_level() {
         ]
     );
     assert_eq!(
-        receivers(&world, Topic::Budget),
+        recipients(&world, Topic::Budget),
         "ana@default bob@default cfo@company head@company root@other team"
     );
 }
 
 #[test]
-fn an_approval_goes_to_those_who_may_give_it() {
+fn approval_request_notifies_eligible_approvers() {
     let mut world = world();
     world.accept(deploy(DeployRequest {
         bypass_pipeline: true,
         ..request(1)
     }));
     assert_eq!(
-        receivers(&world, Topic::Approval),
+        recipients(&world, Topic::Approval),
         "head@company root@other team"
     );
     assert_eq!(
@@ -207,7 +208,7 @@ fn an_approval_goes_to_those_who_may_give_it() {
 }
 
 #[test]
-fn drift_goes_to_those_who_see_the_model_and_its_runs_give_no_notice() {
+fn drift_notifies_model_viewers_but_deployment_runs_do_not() {
     let mut world = world();
     world.accept(deploy(request(1)));
     validate(&mut world, 1, 0);
@@ -223,20 +224,20 @@ fn drift_goes_to_those_who_see_the_model_and_its_runs_give_no_notice() {
     world.accept(Command::NoteAccuracy(NoteAccuracy {
         model: model("churn"),
         version: 1,
-        fallen: Some(FallenAccuracy {
+        fallen: Some(AccuracyDrop {
             live: 0.5,
             expected: 0.9,
         }),
     }));
     assert_eq!(subjects(&world), ["churn", "churn"]);
     assert_eq!(
-        receivers(&world, Topic::Drift),
+        recipients(&world, Topic::Drift),
         "ana@default bob@default head@company root@other team"
     );
 }
 
 #[test]
-fn a_fault_and_the_loss_of_a_node_are_told_once_and_only_to_subscribers() {
+fn node_fault_and_loss_notify_subscribers_once() {
     let mut world = world();
     let bob = ChannelOwner::User(user("bob"), TenantName::default_tenant());
     world.accept(set(&bob, "chat", &[Topic::Drift], true));
@@ -260,11 +261,11 @@ fn a_fault_and_the_loss_of_a_node_are_told_once_and_only_to_subscribers() {
     world.accept(lose);
     let titles: Vec<_> = notices(&world).iter().map(|one| &one.title).collect();
     assert_eq!(titles, ["node node-1 has a fault", "node node-1 is lost"]);
-    assert!(!receivers(&world, Topic::Node).contains("bob"));
+    assert!(!recipients(&world, Topic::Node).contains("bob"));
 }
 
 #[test]
-fn a_notice_reaches_its_audience_once_for_each_key_and_no_namesake() {
+fn notification_reaches_only_its_audience_once_per_key() {
     let notify = |key: &str, to: &Audience| {
         Command::Notify(Notify {
             key: key.to_owned(),
@@ -283,7 +284,7 @@ fn a_notice_reaches_its_audience_once_for_each_key_and_no_namesake() {
     ] {
         let mut world = world();
         world.accept(notify("k", &to));
-        assert_eq!(receivers(&world, Topic::Help), expected);
+        assert_eq!(recipients(&world, Topic::Help), expected);
     }
     let (mut world, again) = (world(), notify("k", &Audience::PlatformTeam));
     world.accept(again.clone());
@@ -302,25 +303,25 @@ fn a_notice_reaches_its_audience_once_for_each_key_and_no_namesake() {
 }
 
 #[test]
-fn a_channel_is_replaced_only_on_request_and_keeps_its_queue() {
+fn channel_replacement_is_explicit_and_keeps_queue() {
     let (mut world, team) = (world(), ChannelOwner::PlatformTeam);
     let run = world.submit(gpus(1));
     world.cancel(run);
     assert!(
         world
-            .refuse(set(&team, "chat", &[], false))
+            .reject(set(&team, "chat", &[], false))
             .message
             .contains("already")
     );
     world.accept(set(&team, "chat", &[Topic::Node], true));
     assert_eq!(subjects(&world), ["run-1"]);
-    world.refuse(set(&team, "Two words", &[], false));
+    world.reject(set(&team, "Two words", &[], false));
     for number in 1..10 {
         world.accept(set(&team, &format!("chat-{number}"), &[], false));
     }
     assert!(
         world
-            .refuse(set(&team, "more", &[], false))
+            .reject(set(&team, "more", &[], false))
             .message
             .contains("10 channels")
     );

@@ -7,7 +7,7 @@ use coordinator_core::runs::EndKind;
 use coordinator_core::state::{Event, IDEMPOTENCY_WINDOW_US, State};
 use coordinator_fixtures::*;
 use platform_spec::{
-    AuditEntry, DAY_US, FEATURE_LEVEL, HOUR_US, MemberPhase, OnDisconnect, OutboxBody, RunId,
+    AuditEntry, DAY_US, FEATURE_LEVEL, HOUR_US, OnDisconnect, OutboxBody, RankPhase, RunId,
     ScheduledPrice, TenantName, WorkloadSpec,
 };
 
@@ -23,7 +23,7 @@ fn keyed(world: &World, key: &str, command: Command) -> Entry {
 }
 
 #[test]
-fn the_same_key_is_done_once_and_answered_twice() {
+fn repeated_idempotency_key_returns_cached_response() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let first = world.apply_entry(keyed(&world, "k1", submit(gpus(1))));
     let outbox = world.state.outbox().len();
@@ -42,10 +42,10 @@ fn the_same_key_is_done_once_and_answered_twice() {
 }
 
 #[test]
-fn keys_are_each_actors_own_and_a_refusal_does_not_use_one_up() {
+fn idempotency_keys_are_per_actor_and_ignore_rejections() {
     let mut world = World::new();
-    let refused = world.apply_entry(keyed(&world, "k1", submit(gpus(1))));
-    assert!(matches!(refused.as_slice(), [Event::Rejected { .. }]));
+    let rejected = world.apply_entry(keyed(&world, "k1", submit(gpus(1))));
+    assert!(matches!(rejected.as_slice(), [Event::Rejected { .. }]));
     world.join(describe("node-1", "default", "A100-80G"));
     world.apply_entry(keyed(&world, "k1", submit(gpus(1))));
     let other = Entry {
@@ -57,7 +57,7 @@ fn keys_are_each_actors_own_and_a_refusal_does_not_use_one_up() {
 }
 
 #[test]
-fn namesakes_have_keys_of_their_own_and_what_was_asked_before_actors_named_tenants_stays_done() {
+fn idempotency_keys_are_per_tenant_and_match_legacy_actors() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let by = |world: &World, actor: &str, key: &str| Entry {
         actor: actor.to_owned(),
@@ -72,7 +72,7 @@ fn namesakes_have_keys_of_their_own_and_what_was_asked_before_actors_named_tenan
 }
 
 #[test]
-fn a_run_that_another_tenant_is_charged_for_stays_its_users() {
+fn run_charged_to_other_tenant_keeps_its_owner() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.tenant("nlp");
     let charged = WorkloadSpec {
@@ -92,17 +92,17 @@ fn a_run_that_another_tenant_is_charged_for_stays_its_users() {
         let run = world.run(*run);
         assert_eq!(run.tenant, tenant_name("nlp"));
         // An entry of an older version is applied as it was then.
-        assert_eq!(*run.users_tenant(), tenant_name(tenant), "{actor}");
+        assert_eq!(*run.submitter_tenant(), tenant_name(tenant), "{actor}");
     }
 }
 
 #[test]
-fn a_clock_that_jumps_back_never_moves_time_back() {
+fn state_time_is_monotonic_when_clock_steps_back() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
     world.now_us += 500;
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     let before = world.state.time_us();
     world.now_us = 3;
     world.end(run, 0, EndKind::Exited { code: 0 });
@@ -119,7 +119,7 @@ fn a_clock_that_jumps_back_never_moves_time_back() {
 }
 
 #[test]
-fn the_ledger_of_a_partial_gang_with_retries_is_exact_to_the_microsecond() {
+fn gang_ledger_with_retries_is_exact_to_the_microsecond() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "T4-16G")]);
     let run = world.submit(WorkloadSpec {
         retries: 1,
@@ -189,14 +189,14 @@ fn the_ledger_of_a_partial_gang_with_retries_is_exact_to_the_microsecond() {
 
 /// Ends a run's only member as a node does that has held it for so long.
 fn end_after(world: &mut World, run: RunId, held_us: u64) {
-    let (node, mut report) = world.report_of(run, 0, MemberPhase::Ended);
+    let (node, mut report) = world.build_report(run, 0, RankPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
     report.held_us = Some(held_us);
     world.send(node, report);
 }
 
 #[test]
-fn a_run_is_charged_until_it_ended_and_not_until_that_was_learned() {
+fn run_is_charged_until_actual_end_not_report_time() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let placed_us = world.now_us;
     world.accept(Command::SetBudget(commands::SetBudget {
@@ -219,7 +219,7 @@ fn a_run_is_charged_until_it_ended_and_not_until_that_was_learned() {
             .gpu_hour_price_micro
             .insert("A100-80G".to_owned(), 9_000_000);
     });
-    assert!(world.state.budget("all").expect("it is set").stops());
+    assert!(world.state.budget("all").expect("it is set").blocks_runs());
     world.now_us += HOUR_US;
     end_after(&mut world, run, HOUR_US);
     let rows: Vec<_> = world
@@ -237,7 +237,7 @@ fn a_run_is_charged_until_it_ended_and_not_until_that_was_learned() {
         2_500_000 * CHARGE_PER_MICRO
     );
     assert!(
-        !account.stops() && !account.meter.warned,
+        !account.blocks_runs() && !account.meter.warned,
         "others may start"
     );
     // An agent of an older release measures nothing, and none holds a run for longer than it was placed.
@@ -246,7 +246,7 @@ fn a_run_is_charged_until_it_ended_and_not_until_that_was_learned() {
         world.plan_and_place();
         let placed_us = world.now_us;
         world.now_us += 7;
-        let (node, mut report) = world.report_of(run, 0, MemberPhase::Ended);
+        let (node, mut report) = world.build_report(run, 0, RankPhase::Ended);
         report.end = Some(end(EndKind::Exited { code: 0 }));
         report.held_us = held_us;
         world.send(node, report);
@@ -255,7 +255,7 @@ fn a_run_is_charged_until_it_ended_and_not_until_that_was_learned() {
 }
 
 #[test]
-fn a_live_run_is_charged_for_its_time_where_the_clock_was_set_forward() {
+fn forward_clock_jump_does_not_overcharge_live_run() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     for period in [BudgetPeriod::Once, BudgetPeriod::Month] {
         world.accept(Command::SetBudget(commands::SetBudget {
@@ -272,9 +272,9 @@ fn a_live_run_is_charged_for_its_time_where_the_clock_was_set_forward() {
     }
     let run = world.submit(gpus(1));
     world.plan_and_place();
-    world.report(run, 0, MemberPhase::Running);
-    let held = |world: &mut World, held_us| {
-        let (node, mut report) = world.report_of(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
+    let report_held = |world: &mut World, held_us| {
+        let (node, mut report) = world.build_report(run, 0, RankPhase::Running);
         report.held_us = Some(held_us);
         world.send(node, report)
     };
@@ -283,7 +283,7 @@ fn a_live_run_is_charged_for_its_time_where_the_clock_was_set_forward() {
         rows.iter().map(|row| row.cost_micro()).sum()
     };
     world.now_us += HOUR_US;
-    assert_eq!(held(&mut world, HOUR_US), [], "nothing is new");
+    assert_eq!(report_held(&mut world, HOUR_US), [], "nothing is new");
     world.now_us += YEAR_US;
     world.set_policy(|policy| {
         policy
@@ -291,10 +291,10 @@ fn a_live_run_is_charged_for_its_time_where_the_clock_was_set_forward() {
             .insert("A100-80G".to_owned(), 5_000_000);
     });
     world.now_us += HOUR_US;
-    assert!(world.state.budget("once").expect("it is set").stops());
-    assert_eq!(held(&mut world, 2 * HOUR_US).len(), 1);
+    assert!(world.state.budget("once").expect("it is set").blocks_runs());
+    assert_eq!(report_held(&mut world, 2 * HOUR_US).len(), 1);
     assert_eq!(cost_micro(&world), 7_500_000, "an hour at each price");
-    assert!(!world.state.budget("once").expect("it is set").stops());
+    assert!(!world.state.budget("once").expect("it is set").blocks_runs());
     world.now_us += HOUR_US;
     assert_eq!(cost_micro(&world), 12_500_000);
     end_after(&mut world, run, 3 * HOUR_US);
@@ -309,7 +309,7 @@ fn a_live_run_is_charged_for_its_time_where_the_clock_was_set_forward() {
 }
 
 #[test]
-fn what_a_silent_node_held_is_charged_until_the_platform_last_heard() {
+fn runs_on_lost_node_are_charged_until_last_heartbeat() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let node = node_name("node-1");
     let fenced = world.submit(gpus(1));
@@ -335,10 +335,10 @@ fn what_a_silent_node_held_is_charged_until_the_platform_last_heard() {
 }
 
 #[test]
-fn while_a_run_holds_something_the_log_is_never_older_than_a_minute() {
+fn tick_is_due_every_minute_while_runs_are_active() {
     const MINUTE_US: u64 = 60_000_000;
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    let later = |world: &World, us: u64| world.state.is_still(world.state.time_us() + us);
+    let later = |world: &World, us: u64| world.state.needs_billing_tick(world.state.time_us() + us);
     let run = world.submit(gpus(1));
     assert!(!later(&world, DAY_US), "nothing is held");
     world.plan_and_place();
@@ -354,7 +354,7 @@ fn while_a_run_holds_something_the_log_is_never_older_than_a_minute() {
 }
 
 #[test]
-fn a_fraction_is_charged_as_one_and_a_run_without_devices_has_its_row() {
+fn ledger_covers_fractional_and_cpu_only_runs() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let half = world.submit(share(500));
     let none = world.submit(gpus(0));
@@ -371,7 +371,7 @@ fn a_fraction_is_charged_as_one_and_a_run_without_devices_has_its_row() {
 }
 
 #[test]
-fn a_run_is_charged_at_each_moment_what_the_policy_says_then() {
+fn ledger_rows_split_at_price_changes() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G,T4-16G")]);
     let other = world.submit(WorkloadSpec {
         gpu_model: Some("T4-16G".to_owned()),
@@ -403,10 +403,10 @@ fn a_run_is_charged_at_each_moment_what_the_policy_says_then() {
     });
     // The entry that follows comes an hour late, and the price is in effect from its own moment.
     world.now_us += 2 * HOUR_US;
-    assert!(world.state.is_due(world.now_us));
+    assert!(world.state.has_due_cost_event(world.now_us));
     let version = world.state.policy().version;
     world.accept(Command::Tick);
-    assert!(!world.state.is_due(u64::MAX));
+    assert!(!world.state.has_due_cost_event(u64::MAX));
     assert_eq!(
         world.state.policy().version,
         version + 1,
@@ -420,13 +420,13 @@ fn a_run_is_charged_at_each_moment_what_the_policy_says_then() {
         .map(|row| (row.start_us, row.end_us, row.cost_micro()))
         .collect();
     let hour = |n: u64| granted_us + n * HOUR_US;
-    let of_one_device = [
+    let per_device = [
         (hour(0), hour(1), 3_000_000),
         (hour(1), hour(2), 5_000_000),
         (hour(2), hour(3), 1_000_000),
     ];
-    assert_eq!(rows[..3], of_one_device);
-    assert_eq!(rows[3..6], of_one_device);
+    assert_eq!(rows[..3], per_device);
+    assert_eq!(rows[3..6], per_device);
     assert_eq!(rows[6..], [(hour(0) - HOUR_US, hour(3), 1_600_000)]);
     let mut own = run_ledger_rows(world.run(long), world.now_us);
     own.extend(run_ledger_rows(world.run(other), world.now_us));
@@ -434,40 +434,40 @@ fn a_run_is_charged_at_each_moment_what_the_policy_says_then() {
 }
 
 #[test]
-fn prices_of_the_past_and_prices_twice_are_refused() {
+fn rejects_invalid_scheduled_prices() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.now_us = 1_798_761_600_000_000;
     world.submit(gpus(1));
-    let to_come = |from_us, gpu_model: &str| ScheduledPrice {
+    let scheduled = |from_us, gpu_model: &str| ScheduledPrice {
         from_us,
         gpu_model: gpu_model.to_owned(),
         price_per_gpu_hour_micro: 1,
     };
     let later = world.now_us + HOUR_US;
-    for (prices, words) in [
+    for (prices, prefix) in [
         (
-            vec![to_come(world.now_us, "T4-16G")],
+            vec![scheduled(world.now_us, "T4-16G")],
             "the price of T4-16G cannot be in effect from 2027-01-01 UTC: that has passed",
         ),
         (
-            vec![to_come(later, "T4-16G"), to_come(later, "T4-16G")],
+            vec![scheduled(later, "T4-16G"), scheduled(later, "T4-16G")],
             "T4-16G has two prices from 2027-01-01 01:00 UTC",
         ),
-        (vec![to_come(later, "")], "GPU model \"\" is not valid"),
+        (vec![scheduled(later, "")], "GPU model \"\" is not valid"),
         (
-            (1..=513).map(|n| to_come(later + n, "T4-16G")).collect(),
+            (1..=513).map(|n| scheduled(later + n, "T4-16G")).collect(),
             "513 prices to come are too many",
         ),
     ] {
         let mut policy = world.state.policy().clone();
         policy.scheduled_prices = prices;
-        let refusal = world.refuse(Command::SetPolicy(commands::SetPolicy {
+        let rejection = world.reject(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }));
-        assert!(refusal.message.starts_with(words), "{refusal:?}");
+        assert!(rejection.message.starts_with(prefix), "{rejection:?}");
     }
     world.set_policy(|policy| {
-        policy.scheduled_prices = vec![to_come(later + 1, "T4-16G"), to_come(later, "T4-16G")];
+        policy.scheduled_prices = vec![scheduled(later + 1, "T4-16G"), scheduled(later, "T4-16G")];
     });
     assert_eq!(world.state.policy().scheduled_prices[0].from_us, later);
 }
@@ -484,22 +484,22 @@ fn busy() -> World {
 }
 
 /// Whether a chain holds from its first entry to this head.
-fn is_whole(chain: &[AuditEntry], head: &str) -> bool {
+fn is_intact(chain: &[AuditEntry], head: &str) -> bool {
     let mut previous = String::new();
     (1_u64..).zip(chain).all(|(sequence, entry)| {
-        let right = entry.sequence == sequence
+        let is_valid = entry.sequence == sequence
             && entry.previous == previous
             && entry.hash == entry.expected_hash();
         previous.clone_from(&entry.hash);
-        right
+        is_valid
     }) && previous == head
 }
 
 #[test]
-fn the_audit_chain_verifies_and_shows_every_kind_of_tampering() {
+fn audit_chain_detects_tampering() {
     let world = busy();
     let chain = world.audit();
-    let verifies = |chain: &[AuditEntry]| is_whole(chain, world.state.audit_head());
+    let verifies = |chain: &[AuditEntry]| is_intact(chain, world.state.audit_head());
     assert!(chain.len() > 5 && verifies(&chain));
     type Tampering = fn(&mut Vec<AuditEntry>);
     let tamperings: &[Tampering] = &[
@@ -529,7 +529,7 @@ fn the_audit_chain_verifies_and_shows_every_kind_of_tampering() {
 }
 
 #[test]
-fn the_state_knows_the_newest_entry_that_the_books_have() {
+fn tracks_audit_head_of_exported_records() {
     let mut world = busy();
     let chain = world.audit();
     let records: Vec<(u64, bool)> = world
@@ -543,23 +543,23 @@ fn the_state_knows_the_newest_entry_that_the_books_have() {
         .collect();
     assert!(records.iter().any(|(_, is_audit)| !is_audit));
     assert_eq!(world.state.audit_head_through(0), (0, ""));
-    let mut known = 0;
+    let mut count = 0;
     for (through, is_audit) in records {
-        known += usize::from(is_audit);
+        count += usize::from(is_audit);
         let head = world.state.audit_head_through(through);
-        assert_eq!(head, (known as u64, chain[known - 1].hash.as_str()));
+        assert_eq!(head, (count as u64, chain[count - 1].hash.as_str()));
         // What is acknowledged is known by what comes after it, or by the head itself.
         world.accept(Command::AcknowledgeOutbox(commands::AcknowledgeOutbox {
             through,
         }));
         let acknowledged = world.state.audit_head_through(0);
-        assert_eq!(acknowledged, (known as u64, chain[known - 1].hash.as_str()));
+        assert_eq!(acknowledged, (count as u64, chain[count - 1].hash.as_str()));
     }
     assert_eq!(world.state.outbox().len(), 0);
 }
 
 #[test]
-fn the_audit_never_holds_a_value_of_the_environment() {
+fn audit_log_omits_environment_values() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.submit(WorkloadSpec {
         environment: [("TOKEN".to_owned(), "hunter2".to_owned())].into(),
@@ -574,7 +574,7 @@ fn the_audit_never_holds_a_value_of_the_environment() {
 }
 
 #[test]
-fn by_newer_rules_the_audit_holds_records_without_secrets_and_the_chain_continues() {
+fn structured_audit_records_omit_secrets_and_extend_chain() {
     let mut world = busy();
     world.accept(Command::AdoptRules(commands::AdoptRules {
         level: FEATURE_LEVEL,
@@ -588,19 +588,19 @@ fn by_newer_rules_the_audit_holds_records_without_secrets_and_the_chain_continue
     });
     world.set_policy(|policy| policy.serving.replicas = 3);
     let chain = world.audit();
-    assert!(is_whole(&chain, world.state.audit_head()));
+    assert!(is_intact(&chain, world.state.audit_head()));
     let newer = chain[earlier..].iter();
-    let told: Vec<String> = newer
+    let lines: Vec<String> = newer
         .map(|entry| format!("{} {} {}", entry.action, entry.subject, entry.detail))
         .collect();
-    insta::assert_snapshot!(told.join("\n"), @r#"
+    insta::assert_snapshot!(lines.join("\n"), @r#"
     run.submit run-4 {"name":"train","tenant":"default","user":"ana","nodes":1,"priority":0,"tags":{"team":"nlp"},"environment":["TOKEN"]}
     policy.set policy {"serving.replicas":{"from":2,"to":3}}
     "#);
 }
 
 #[test]
-fn a_long_audit_detail_is_cut_between_characters() {
+fn truncates_audit_detail_at_char_boundary() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.accept(Command::Cordon(commands::Cordon {
         node: node_name("node-1"),
@@ -611,19 +611,19 @@ fn a_long_audit_detail_is_cut_between_characters() {
 }
 
 #[test]
-fn what_changed_nothing_leaves_no_audit_entry() {
+fn noop_commands_are_not_audited() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let before = world.state.outbox().len();
     world
         .try_place(placement(RunId(9), 1, &[]))
         .expect_err("unknown");
-    world.refuse(submit(gpus(99)));
+    world.reject(submit(gpus(99)));
     world.apply(Command::Place(commands::Place { placements: vec![] }));
     assert_eq!(world.state.outbox().len(), before);
 }
 
 #[test]
-fn the_outbox_has_no_gap_and_gives_up_only_what_is_acknowledged() {
+fn outbox_is_contiguous_and_drops_only_acknowledged_records() {
     let mut world = busy();
     let sequences: Vec<u64> = world
         .state
@@ -650,7 +650,7 @@ fn the_outbox_has_no_gap_and_gives_up_only_what_is_acknowledged() {
 }
 
 #[test]
-fn equal_entries_give_equal_digests_and_a_snapshot_is_the_whole_state() {
+fn replay_and_snapshot_preserve_state_digest() {
     let world = busy();
     let mut other = State::default();
     for (index, entry) in (1_u64..).zip(&world.entries) {
@@ -658,7 +658,7 @@ fn equal_entries_give_equal_digests_and_a_snapshot_is_the_whole_state() {
     }
     assert_eq!(world.state.digest(), other.digest());
     let bytes = rmp_serde::to_vec_named(&world.state).expect("it encodes");
-    let read: State = rmp_serde::from_slice(&bytes).expect("it decodes");
-    assert_eq!(read, world.state);
-    assert_eq!(read.digest(), world.state.digest());
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("it decodes");
+    assert_eq!(decoded, world.state);
+    assert_eq!(decoded.digest(), world.state.digest());
 }

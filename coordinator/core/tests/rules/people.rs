@@ -3,7 +3,7 @@
 use coordinator_core::commands::{
     AddNote, AdoptRules, Command, ImportPeople, ListedPerson, RemoveNote, RemovePerson,
 };
-use coordinator_core::people::{AdoptionNote, PersonDetails, Stay};
+use coordinator_core::people::{AdoptionNote, PersonDetails, Tenure};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use platform_spec::{FEATURE_LEVEL, NoteKind, UserName};
@@ -19,7 +19,7 @@ fn row(name: &str, since_us: u64, until_us: Option<u64>) -> ListedPerson {
             email: Some(format!("{name}@example.com")),
             ..PersonDetails::default()
         },
-        stay: Stay { since_us, until_us },
+        stay: Tenure { since_us, until_us },
     }
 }
 
@@ -28,13 +28,15 @@ fn import(people: &[ListedPerson], replace: bool) -> Command {
     Command::ImportPeople(ImportPeople { people, replace })
 }
 
-fn stays(world: &World, name: &str) -> Vec<(u64, Option<u64>)> {
-    let stays = world.state.roster().people[name].stays.iter();
-    stays.map(|stay| (stay.since_us, stay.until_us)).collect()
+fn tenures(world: &World, name: &str) -> Vec<(u64, Option<u64>)> {
+    let tenures = world.state.roster().people[name].stays.iter();
+    tenures
+        .map(|tenure| (tenure.since_us, tenure.until_us))
+        .collect()
 }
 
 #[test]
-fn only_the_first_import_changes_the_past() {
+fn only_first_import_can_backdate_entries() {
     let mut world = World::new();
     world.accept(Command::AdoptRules(AdoptRules {
         level: FEATURE_LEVEL,
@@ -52,10 +54,10 @@ fn only_the_first_import_changes_the_past() {
     world.accept(second.clone());
     let audit = world.audit().pop().unwrap();
     assert_eq!(audit.detail, r#"{"added":["d"],"left":["b","c"]}"#);
-    assert_eq!(stays(&world, "a"), [(0, None)]);
-    assert_eq!(stays(&world, "b"), [(5, Some(3_000_000))]);
-    assert_eq!(stays(&world, "c"), [(5, Some(3_000_000))]);
-    assert_eq!(stays(&world, "d"), [(3_000_000, None)]);
+    assert_eq!(tenures(&world, "a"), [(0, None)]);
+    assert_eq!(tenures(&world, "b"), [(5, Some(3_000_000))]);
+    assert_eq!(tenures(&world, "c"), [(5, Some(3_000_000))]);
+    assert_eq!(tenures(&world, "d"), [(3_000_000, None)]);
 
     world.now_us = 4_000_000;
     let before = world.state.roster().clone();
@@ -67,18 +69,18 @@ fn only_the_first_import_changes_the_past() {
     );
     world.accept(import(&[row("b", 5, Some(9_000_000))], false));
     assert_eq!(
-        stays(&world, "b"),
+        tenures(&world, "b"),
         [(5, Some(3_000_000)), (4_000_000, Some(9_000_000))]
     );
     assert_eq!(
-        stays(&world, "a"),
+        tenures(&world, "a"),
         [(0, None)],
         "without replace the others stay"
     );
 }
 
 #[test]
-fn a_person_who_is_forgotten_leaves_no_details_in_state_or_audit() {
+fn forgetting_person_erases_details_from_state_and_audit() {
     let mut world = World::new();
     world.accept(Command::AdoptRules(AdoptRules {
         level: FEATURE_LEVEL,
@@ -91,14 +93,14 @@ fn a_person_who_is_forgotten_leaves_no_details_in_state_or_audit() {
         })
     };
     world.accept(remove(false));
-    assert_eq!(stays(&world, "a"), [(0, Some(world.now_us))]);
+    assert_eq!(tenures(&world, "a"), [(0, Some(world.now_us))]);
     world.accept(remove(true));
     assert!(world.state.roster().is_empty());
     assert!(!format!("{:?}", world.state).contains("example.com"));
 }
 
 #[test]
-fn an_import_with_one_wrong_row_is_refused_whole() {
+fn one_invalid_row_rejects_entire_import() {
     let with = |name: &str, change: fn(&mut PersonDetails)| {
         let mut row = row(name, 0, None);
         change(&mut row.details);
@@ -125,13 +127,13 @@ fn an_import_with_one_wrong_row_is_refused_whole() {
         ),
         (vec![good; 10_001], "10001 people"),
     ] {
-        let refusal = World::new().refuse(import(&people, true));
-        assert!(refusal.message.contains(message), "{refusal:?}");
+        let rejection = World::new().reject(import(&people, true));
+        assert!(rejection.message.contains(message), "{rejection:?}");
     }
 }
 
 #[test]
-fn the_number_of_a_removed_note_is_not_used_again() {
+fn removed_note_number_is_not_reused() {
     let add = |count| {
         let note = AdoptionNote {
             kind: NoteKind::Help,
@@ -143,10 +145,10 @@ fn the_number_of_a_removed_note_is_not_used_again() {
         Command::AddNote(AddNote { note })
     };
     let mut world = World::new();
-    world.refuse(add(0));
+    world.reject(add(0));
     assert_eq!(world.accept(add(1)), [Event::NoteAdded { number: 1 }]);
     world.accept(Command::RemoveNote(RemoveNote { number: 1 }));
-    world.refuse(Command::RemoveNote(RemoveNote { number: 1 }));
+    world.reject(Command::RemoveNote(RemoveNote { number: 1 }));
     assert!(
         !world.state.roster().is_empty(),
         "a snapshot keeps the number"

@@ -1,6 +1,6 @@
 //! Pipelines: which run answers a request for a step, and what ends with a pipeline.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{Command, DecideModel, SubmitStep};
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
 use coordinator_core::state::{Event, State};
@@ -55,7 +55,7 @@ pub fn step(pipeline: RunId, key: &str) -> SubmitStep {
     }
 }
 
-pub fn ask(world: &mut World, step: SubmitStep) -> RunId {
+pub fn submit_step(world: &mut World, step: SubmitStep) -> RunId {
     match world.accept(Command::SubmitStep(step)).last() {
         Some(Event::StepTaken { run, .. }) => *run,
         other => panic!("{other:?}"),
@@ -63,12 +63,15 @@ pub fn ask(world: &mut World, step: SubmitStep) -> RunId {
 }
 
 #[test]
-fn a_step_has_its_own_devices_and_the_account_of_its_pipeline() {
+fn step_has_own_resources_and_inherits_cost_tags() {
     let mut world = world();
     let pipeline = nightly(&mut world);
-    let mut asked = step(pipeline, "a");
-    (asked.options.gpus, asked.options.retries) = (Some(2), 3);
-    let (with, without) = (ask(&mut world, asked), ask(&mut world, step(pipeline, "b")));
+    let mut request = step(pipeline, "a");
+    (request.options.gpus, request.options.retries) = (Some(2), 3);
+    let (with, without) = (
+        submit_step(&mut world, request),
+        submit_step(&mut world, step(pipeline, "b")),
+    );
     let spec = &world.run(with).spec;
     assert_eq!(
         (spec.gpus, spec.retries, &spec.launch.pipeline),
@@ -84,53 +87,57 @@ fn a_step_has_its_own_devices_and_the_account_of_its_pipeline() {
     let mut too_large = step(pipeline, "c");
     too_large.options.gpus = Some(3);
     assert_eq!(
-        world.refuse(Command::SubmitStep(too_large)).kind,
-        RefusalKind::Refused
+        world.reject(Command::SubmitStep(too_large)).kind,
+        RejectionKind::Refused
     );
     let needs = vec![pipeline];
-    world.refuse(Command::SubmitStep(SubmitStep {
+    world.reject(Command::SubmitStep(SubmitStep {
         needs,
         ..step(pipeline, "c")
     }));
 }
 
 #[test]
-fn a_result_is_used_again_by_the_same_tenant_in_the_same_environment_unless_it_is_to_be_fresh() {
+fn step_cache_respects_tenant_environment_and_freshness() {
     let mut world = world();
     world.tenant("vision");
     let first = nightly(&mut world);
-    let computed = ask(&mut world, step(first, "a"));
+    let computed = submit_step(&mut world, step(first, "a"));
     finish(&mut world, computed, SUCCESS);
     finish(&mut world, first, SUCCESS);
     world.state =
         State::read(&mut rmp_serde::to_vec_named(&world.state).unwrap().as_slice()).unwrap();
 
     let second = nightly(&mut world);
-    assert_eq!(ask(&mut world, step(second, "a")), computed);
-    let stranger = start(&mut world, "vision", pipeline_spec("nightly"));
-    assert_ne!(ask(&mut world, step(stranger, "a")), computed);
+    assert_eq!(submit_step(&mut world, step(second, "a")), computed);
+    let other_tenant = start(&mut world, "vision", pipeline_spec("nightly"));
+    assert_ne!(submit_step(&mut world, step(other_tenant, "a")), computed);
     let mut spec = pipeline_spec("nightly");
     spec.environment.insert("SEED".to_owned(), "2".to_owned());
-    let elsewhere = start(&mut world, "default", spec);
-    assert_ne!(ask(&mut world, step(elsewhere, "a")), computed);
+    let other_env = start(&mut world, "default", spec);
+    assert_ne!(submit_step(&mut world, step(other_env, "a")), computed);
 
     let fresh = nightly(&mut world);
-    let anew = || SubmitStep {
+    let uncached = || SubmitStep {
         newer_than: Some(fresh),
         ..step(fresh, "a")
     };
-    let again = ask(&mut world, anew());
+    let again = submit_step(&mut world, uncached());
     assert_ne!(again, computed);
-    assert_eq!(ask(&mut world, anew()), again, "its next attempt continues");
     assert_eq!(
-        ask(&mut world, step(second, "a")),
+        submit_step(&mut world, uncached()),
+        again,
+        "its next attempt continues"
+    );
+    assert_eq!(
+        submit_step(&mut world, step(second, "a")),
         computed,
         "a pipeline keeps the run that it has used"
     );
 }
 
 #[test]
-fn a_pipeline_reuses_only_the_candidate_that_it_has_checked() {
+fn pipeline_reuses_only_verified_cache_candidate() {
     let mut world = world();
     world.tenant("vision");
     let checked = |pipeline, reuse| SubmitStep {
@@ -139,46 +146,49 @@ fn a_pipeline_reuses_only_the_candidate_that_it_has_checked() {
         ..step(pipeline, "a")
     };
     let [first, second, third] = [(); 3].map(|()| nightly(&mut world));
-    let older = ask(&mut world, checked(first, None));
-    let newer = ask(&mut world, checked(second, None));
+    let older = submit_step(&mut world, checked(first, None));
+    let newer = submit_step(&mut world, checked(second, None));
     assert_ne!(older, newer);
     assert_eq!(
-        ask(&mut world, checked(first, Some(newer))),
+        submit_step(&mut world, checked(first, Some(newer))),
         older,
         "its next attempt continues"
     );
     let candidates = world.state.cache_candidates(world.run(third), "a", None);
     assert_eq!(candidates.collect::<Vec<_>>(), [newer, older]);
-    assert_eq!(ask(&mut world, checked(third, Some(older))), older);
+    assert_eq!(submit_step(&mut world, checked(third, Some(older))), older);
     let used = &world.state.pipelines().runs[&third].steps[&older];
     assert_eq!(used.cache_reason.as_deref(), Some("why"));
     let other_tenant = start(&mut world, "vision", pipeline_spec("nightly"));
-    assert_ne!(ask(&mut world, checked(other_tenant, Some(older))), older);
+    assert_ne!(
+        submit_step(&mut world, checked(other_tenant, Some(older))),
+        older
+    );
 }
 
 #[test]
-fn a_failed_step_is_no_result() {
+fn failed_step_is_not_cached() {
     let mut world = world();
     let pipeline = nightly(&mut world);
-    let failed = ask(&mut world, step(pipeline, "a"));
+    let failed = submit_step(&mut world, step(pipeline, "a"));
     finish(&mut world, failed, FAILURE);
-    assert_ne!(ask(&mut world, step(pipeline, "a")), failed);
+    assert_ne!(submit_step(&mut world, step(pipeline, "a")), failed);
 }
 
 #[test]
-fn a_killed_pipeline_continues_with_its_steps_and_one_that_fails_takes_them_along() {
+fn steps_survive_killed_pipeline_but_not_failed_one() {
     let mut world = world();
     let pipeline = nightly(&mut world);
-    let running = ask(&mut world, step(pipeline, "a"));
+    let running = submit_step(&mut world, step(pipeline, "a"));
     finish(&mut world, pipeline, EndKind::Signaled { signal: 9 });
     assert_eq!(world.run(pipeline).phase, RunPhase::Queued);
-    world.refuse(Command::SubmitStep(step(pipeline, "b")));
+    world.reject(Command::SubmitStep(step(pipeline, "b")));
     world.plan_and_place();
     let entries = world.audit().len();
-    assert_eq!(ask(&mut world, step(pipeline, "a")), running);
+    assert_eq!(submit_step(&mut world, step(pipeline, "a")), running);
     assert_eq!(world.audit().len(), entries, "nothing has changed");
 
-    let queued = ask(&mut world, step(pipeline, "b"));
+    let queued = submit_step(&mut world, step(pipeline, "b"));
     world.end(pipeline, 0, FAILURE);
     assert_eq!(world.outcome(queued), Some(RunOutcome::Cancelled));
     assert_eq!(world.attempt(running).stopping, Some(StopReason::Cancelled));
@@ -189,11 +199,11 @@ fn a_killed_pipeline_continues_with_its_steps_and_one_that_fails_takes_them_alon
 }
 
 #[test]
-fn a_step_that_two_pipelines_wait_for_runs_once_and_ends_with_the_last_of_them() {
+fn shared_step_runs_once_and_ends_with_last_pipeline() {
     let mut world = world();
     let (one, other) = (nightly(&mut world), nightly(&mut world));
-    let shared = ask(&mut world, step(one, "a"));
-    assert_eq!(ask(&mut world, step(other, "a")), shared);
+    let shared = submit_step(&mut world, step(one, "a"));
+    assert_eq!(submit_step(&mut world, step(other, "a")), shared);
     world.end(one, 0, FAILURE);
     assert_eq!(world.outcome(shared), None);
     world.end(other, 0, FAILURE);
@@ -201,18 +211,18 @@ fn a_step_that_two_pipelines_wait_for_runs_once_and_ends_with_the_last_of_them()
 }
 
 #[test]
-fn the_lineage_of_a_step_leads_through_cached_steps_and_leaves_out_the_others() {
+fn lineage_includes_cached_ancestors_but_not_unrelated_steps() {
     let mut world = world();
     let first = nightly(&mut world);
-    let data = ask(&mut world, step(first, "data"));
-    let chosen = ask(
+    let data = submit_step(&mut world, step(first, "data"));
+    let chosen = submit_step(
         &mut world,
         SubmitStep {
             needs: vec![data],
             ..step(first, "chosen")
         },
     );
-    ask(
+    submit_step(
         &mut world,
         SubmitStep {
             needs: vec![data],
@@ -220,8 +230,8 @@ fn the_lineage_of_a_step_leads_through_cached_steps_and_leaves_out_the_others() 
         },
     );
     let second = nightly(&mut world);
-    ask(&mut world, step(second, "chosen"));
-    let last = ask(
+    submit_step(&mut world, step(second, "chosen"));
+    let last = submit_step(
         &mut world,
         SubmitStep {
             needs: vec![chosen],
@@ -235,7 +245,7 @@ fn the_lineage_of_a_step_leads_through_cached_steps_and_leaves_out_the_others() 
 }
 
 #[test]
-fn a_pipeline_cannot_claim_that_a_model_is_served() {
+fn pipeline_cannot_record_undeployed_model_as_served() {
     let mut world = world();
     let pipeline = nightly(&mut world);
     let decide = DecideModel {

@@ -7,7 +7,7 @@ use coordinator_core::commands::{
     self, ChangeSchedule, CheckData, Command, CreateToken, Entry, NoteAccuracy, NoteDrift,
     NoteFingerprint, NoteTimes, ScheduleChange, SetSchedule, StartScheduled,
 };
-use coordinator_core::deployments::FallenAccuracy;
+use coordinator_core::deployments::AccuracyDrop;
 use coordinator_core::runs::EndKind;
 use coordinator_core::schedules::{Schedule, ScheduleKey};
 use coordinator_fixtures::*;
@@ -22,7 +22,7 @@ fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()
 }
 
-fn give_token(world: &mut World, name: &str, expires_us: Option<u64>) {
+fn create_token(world: &mut World, name: &str, expires_us: Option<u64>) {
     let token = Token {
         id: format!("token-{name}"),
         user: user(name),
@@ -75,7 +75,7 @@ fn set(name: &str, change: impl FnOnce(&mut Triggers)) -> Command {
 /// A world with the schedule `nightly` of ana, whose token ends after a day.
 fn world(change: impl FnOnce(&mut Triggers)) -> World {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
-    give_token(&mut world, "ana", Some(86_400 * SECOND));
+    create_token(&mut world, "ana", Some(86_400 * SECOND));
     world.accept(set("nightly", change));
     world
 }
@@ -92,13 +92,13 @@ fn change(change: ScheduleChange) -> Command {
 }
 
 /// Lets times pass, and proposes them twice, as two leaders might.
-fn pass(world: &mut World, missed: u64, is_punctual: bool) {
+fn advance(world: &mut World, missed: u64, on_time: bool) {
     let after_us = nightly(world).handled_us;
     let missed_us = (1..=missed)
         .map(|number| world.now_us + number * SECOND)
         .collect();
     world.now_us += (missed + 1) * SECOND;
-    let punctual_us = is_punctual.then_some(world.now_us);
+    let punctual_us = on_time.then_some(world.now_us);
     let times = Command::NoteTimes(NoteTimes {
         key: key("nightly"),
         after_us,
@@ -125,8 +125,8 @@ fn start(world: &mut World) -> Option<RunId> {
 }
 
 #[test]
-fn missed_times_are_skipped_or_run_once_or_all_run() {
-    for (missed, is_punctual, starts) in [
+fn missed_times_follow_catch_up_policy() {
+    for (missed, on_time, starts) in [
         (Missed::Skip, false, 0),
         (Missed::Skip, true, 1),
         (Missed::Once, false, 1),
@@ -135,7 +135,7 @@ fn missed_times_are_skipped_or_run_once_or_all_run() {
         (Missed::All, true, 4),
     ] {
         let mut world = world(|triggers| triggers.cron.as_mut().unwrap().missed = missed);
-        pass(&mut world, 3, is_punctual);
+        advance(&mut world, 3, on_time);
         let mut runs = Vec::new();
         while let Some(run) = start(&mut world) {
             assert_eq!(
@@ -145,13 +145,13 @@ fn missed_times_are_skipped_or_run_once_or_all_run() {
             finish(&mut world, run, SUCCESS);
             runs.push(run);
         }
-        assert_eq!(runs.len(), starts, "{missed:?} {is_punctual}");
-        assert_eq!(nightly(&world).history.len(), 3 + usize::from(is_punctual));
+        assert_eq!(runs.len(), starts, "{missed:?} {on_time}");
+        assert_eq!(nightly(&world).history.len(), 3 + usize::from(on_time));
     }
 }
 
 #[test]
-fn times_that_come_due_during_a_catch_up_run_too() {
+fn runs_times_that_become_due_during_catch_up() {
     for overlap in [Overlap::Refuse, Overlap::Queue, Overlap::Replace] {
         let mut world = world(|triggers| {
             triggers.cron.as_mut().unwrap().missed = Missed::All;
@@ -160,12 +160,12 @@ fn times_that_come_due_during_a_catch_up_run_too() {
         world.accept(Command::AdoptRules(commands::AdoptRules {
             level: platform_spec::INTEGRITY_LEVEL,
         }));
-        pass(&mut world, 2, false);
+        advance(&mut world, 2, false);
         let mut finished = 0;
         while let Some(run) = start(&mut world) {
             // During the last missed time, and during the time that this delays.
             if [1, 2].contains(&finished) {
-                pass(&mut world, 0, true);
+                advance(&mut world, 0, true);
                 assert_eq!(start(&mut world), Some(run), "{overlap:?}");
             }
             finish(&mut world, run, SUCCESS);
@@ -176,17 +176,17 @@ fn times_that_come_due_during_a_catch_up_run_too() {
 }
 
 #[test]
-fn a_start_during_a_run_is_refused_or_queued_or_replaces_it_and_two_never_run_at_once() {
+fn overlap_policies_prevent_concurrent_runs() {
     for (overlap, is_stopped, follows) in [
         (Overlap::Refuse, false, false),
         (Overlap::Queue, false, true),
         (Overlap::Replace, true, true),
     ] {
         let mut world = world(|triggers| triggers.overlap = overlap);
-        pass(&mut world, 0, true);
+        advance(&mut world, 0, true);
         let first = start(&mut world).unwrap();
         world.plan_and_place();
-        pass(&mut world, 0, true);
+        advance(&mut world, 0, true);
         assert_eq!(start(&mut world), Some(first));
         assert_eq!(
             world.run(first).cancelled.is_some(),
@@ -208,14 +208,17 @@ fn a_start_during_a_run_is_refused_or_queued_or_replaces_it_and_two_never_run_at
 }
 
 #[test]
-fn failures_and_refusals_in_a_row_stop_a_schedule_until_it_is_resumed() {
+fn consecutive_failures_pause_schedule_until_resumed() {
     let mut world = world(|_| {});
     for kind in [FAILURE, SUCCESS, FAILURE] {
-        pass(&mut world, 0, true);
+        advance(&mut world, 0, true);
         let run = start(&mut world).unwrap();
         finish(&mut world, run, kind);
     }
-    assert_eq!(world.state.must_pause(nightly(&world), world.now_us), None);
+    assert_eq!(
+        world.state.auto_pause_reason(nightly(&world), world.now_us),
+        None
+    );
     world.set_policy(|policy| {
         drop(
             policy
@@ -223,9 +226,9 @@ fn failures_and_refusals_in_a_row_stop_a_schedule_until_it_is_resumed() {
                 .insert("project".to_owned(), Vec::new()),
         )
     });
-    pass(&mut world, 0, true);
+    advance(&mut world, 0, true);
     assert_eq!(start(&mut world), None, "each start is admitted anew");
-    let reason = world.state.must_pause(nightly(&world), world.now_us);
+    let reason = world.state.auto_pause_reason(nightly(&world), world.now_us);
     assert_eq!(
         reason.as_deref(),
         Some("its last 2 runs failed: refused: required cost tag missing: project")
@@ -239,7 +242,7 @@ fn failures_and_refusals_in_a_row_stop_a_schedule_until_it_is_resumed() {
     });
     assert_eq!(world.state.alerts(&|_| true)[0].owner, user("ana"));
     assert_eq!(world.state.alerts(&|_| false), []);
-    world.refuse(change(ScheduleChange::Start));
+    world.reject(change(ScheduleChange::Start));
     world.accept(change(ScheduleChange::Resume));
     assert_eq!(
         (
@@ -251,17 +254,17 @@ fn failures_and_refusals_in_a_row_stop_a_schedule_until_it_is_resumed() {
 }
 
 #[test]
-fn a_schedule_starts_nothing_for_an_owner_without_access_and_can_be_taken_over() {
+fn schedule_of_owner_without_access_pauses_until_takeover() {
     let mut world = world(|_| {});
-    give_token(&mut world, "eve", None);
+    create_token(&mut world, "eve", None);
     world.now_us = 86_400 * SECOND;
-    pass(&mut world, 0, true);
+    advance(&mut world, 0, true);
     assert_eq!(start(&mut world), None);
     world.accept(change(ScheduleChange::PauseIfUnable));
     let pause = nightly(&world).paused.as_ref().unwrap();
     let reason = pause.reason.as_deref();
     assert_eq!(reason, Some("its owner ana has no access any more"));
-    world.refuse(change(ScheduleChange::Resume));
+    world.reject(change(ScheduleChange::Resume));
 
     let home = TenantName::default_tenant();
     world.accept(change(ScheduleChange::TakeOver {
@@ -269,16 +272,24 @@ fn a_schedule_starts_nothing_for_an_owner_without_access_and_can_be_taken_over()
         users_tenant: home.clone(),
     }));
     // The leader has looked before the take-over.
-    world.refuse(change(ScheduleChange::PauseIfUnable));
+    world.reject(change(ScheduleChange::PauseIfUnable));
     world.accept(change(ScheduleChange::Start));
     let run = start(&mut world).unwrap();
     assert_eq!(world.run(run).user, user("eve"));
-    assert!(world.state.is_of_former_schedule(run, &user("ana"), &home));
-    assert!(!world.state.is_of_former_schedule(run, &user("bob"), &home));
+    assert!(
+        world
+            .state
+            .is_former_schedule_owner(run, &user("ana"), &home)
+    );
+    assert!(
+        !world
+            .state
+            .is_former_schedule_owner(run, &user("bob"), &home)
+    );
 }
 
 #[test]
-fn a_change_of_data_starts_one_run_and_is_not_lost_during_another() {
+fn data_change_during_run_triggers_one_later_run() {
     let address = "/data/churn.parquet".to_owned();
     let mut world = world(|triggers| {
         triggers.data = Some(DataTrigger {
@@ -298,7 +309,7 @@ fn a_change_of_data_starts_one_run_and_is_not_lost_during_another() {
             []
         );
     };
-    let find = |world: &mut World, found: Option<&str>| {
+    let finish_check = |world: &mut World, found: Option<&str>| {
         let (run, fingerprint) = (nightly(world).check.run.unwrap(), found.map(str::to_owned));
         finish(world, run, SUCCESS);
         world.accept(Command::NoteFingerprint(NoteFingerprint {
@@ -310,19 +321,19 @@ fn a_change_of_data_starts_one_run_and_is_not_lost_during_another() {
     };
     for found in [Some("a"), Some("a"), None, Some("a")] {
         begin_check(&mut world);
-        assert_eq!(find(&mut world, found), 0);
+        assert_eq!(finish_check(&mut world, found), 0);
     }
     begin_check(&mut world);
-    pass(&mut world, 0, true);
+    advance(&mut world, 0, true);
     let by_cron = start(&mut world).unwrap();
-    assert_eq!(find(&mut world, Some("b")), 0);
+    assert_eq!(finish_check(&mut world, Some("b")), 0);
     finish(&mut world, by_cron, SUCCESS);
     begin_check(&mut world);
-    assert_eq!(find(&mut world, Some("b")), 1);
+    assert_eq!(finish_check(&mut world, Some("b")), 1);
 }
 
 #[test]
-fn a_pipeline_that_succeeds_starts_those_that_follow_it_and_none_may_follow_itself() {
+fn pipeline_success_triggers_schedules_and_cycles_are_rejected() {
     let mut world = world(|triggers| triggers.after_pipeline = Some("load".to_owned()));
     for (name, kind, due) in [
         ("load", FAILURE, 0),
@@ -334,25 +345,25 @@ fn a_pipeline_that_succeeds_starts_those_that_follow_it_and_none_may_follow_itse
         assert_eq!(nightly(&world).due.len(), due);
     }
     for first in ["load", "nightly"] {
-        let refusal = world.refuse(set("load", |triggers| {
+        let rejection = world.reject(set("load", |triggers| {
             triggers.after_pipeline = Some(first.to_owned())
         }));
         assert!(
-            refusal.message.contains("would start itself"),
-            "{refusal:?}"
+            rejection.message.contains("would start itself"),
+            "{rejection:?}"
         );
     }
 }
 
 #[test]
-fn an_alert_starts_a_run_when_it_begins_and_not_while_it_lasts() {
+fn alert_triggers_only_when_first_raised() {
     let mut world = world(|_| {});
     let on_alert = || {
         set("nightly", |triggers| {
             (triggers.alerts, triggers.overlap) = (vec!["churn".to_owned()], Overlap::Queue);
         })
     };
-    world.refuse(on_alert());
+    world.reject(on_alert());
     world.accept(deploy(request(1)));
     world.accept(on_alert());
     let drift = |columns: &[&str]| {
@@ -364,7 +375,7 @@ fn an_alert_starts_a_run_when_it_begins_and_not_while_it_lasts() {
         })
     };
     let accuracy = |live: Option<f64>| {
-        let fallen = live.map(|live| FallenAccuracy {
+        let fallen = live.map(|live| AccuracyDrop {
             live,
             expected: 0.9,
         });

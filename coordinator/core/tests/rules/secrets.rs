@@ -1,17 +1,17 @@
 //! Secrets and exceptions of tenants: who has them, who may ask for them, what the audit keeps.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::EndKind;
-use coordinator_core::secrets::MOST_SECRETS_OF_A_RUN;
+use coordinator_core::secrets::MAX_SECRETS_PER_RUN;
 use coordinator_fixtures::*;
-use platform_spec::{Epoch, Exception, MemberKey, OutboxBody, RunId, SECRETS_LEVEL, WorkloadSpec};
+use platform_spec::{Epoch, Exception, OutboxBody, RankKey, RunId, SECRETS_LEVEL, WorkloadSpec};
 
-fn set(tenant: &str, name: &str, sealed: &[u8]) -> Command {
+fn set(tenant: &str, name: &str, ciphertext: &[u8]) -> Command {
     Command::SetSecret(commands::SetSecret {
         tenant: tenant_name(tenant),
         name: name.to_owned(),
-        sealed: sealed.to_owned(),
+        sealed: ciphertext.to_owned(),
     })
 }
 
@@ -22,7 +22,7 @@ fn remove(name: &str) -> Command {
     })
 }
 
-fn asking(secrets: &[&str]) -> WorkloadSpec {
+fn with_secrets(secrets: &[&str]) -> WorkloadSpec {
     WorkloadSpec {
         secrets: secrets.iter().map(|name| (*name).to_owned()).collect(),
         ..gpus(1)
@@ -50,16 +50,16 @@ fn audit(world: &World) -> Vec<String> {
 }
 
 /// What the one member of a run is given under this epoch.
-fn given(world: &World, run: RunId, epoch: Epoch) -> Option<Vec<(String, Option<Vec<u8>>)>> {
-    let key = MemberKey {
+fn delivered(world: &World, run: RunId, epoch: Epoch) -> Option<Vec<(String, Option<Vec<u8>>)>> {
+    let key = RankKey {
         run,
         attempt: world.attempt(run).number,
         member: 0,
     };
-    let given = world.state.secrets_of(key, epoch)?;
-    assert_eq!(given.node.as_str(), "node-1");
-    assert_eq!(given.tenant.as_str(), "default");
-    let secrets = given.secrets.into_iter();
+    let delivered = world.state.rank_secrets(key, epoch)?;
+    assert_eq!(delivered.node.as_str(), "node-1");
+    assert_eq!(delivered.tenant.as_str(), "default");
+    let secrets = delivered.secrets.into_iter();
     Some(
         secrets
             .map(|(name, secret)| (name.to_owned(), secret.map(|one| one.sealed.clone())))
@@ -68,45 +68,56 @@ fn given(world: &World, run: RunId, epoch: Epoch) -> Option<Vec<(String, Option<
 }
 
 #[test]
-fn a_run_asks_for_secrets_of_the_tenant_that_pays_for_it_and_of_no_other() {
+fn run_can_request_only_its_tenants_secrets() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.tenant("vision");
-    let refusal = world.refuse(submit(asking(&["HF_TOKEN"])));
-    assert_eq!(refusal.kind, RefusalKind::NotFound);
-    assert_eq!(refusal.allowed.as_deref(), Some("none is set"));
+    let rejection = world.reject(submit(with_secrets(&["HF_TOKEN"])));
+    assert_eq!(rejection.kind, RejectionKind::NotFound);
+    assert_eq!(rejection.allowed.as_deref(), Some("none is set"));
     world.accept(set("vision", "HF_TOKEN", b"aa"));
-    world.refuse(submit(asking(&["HF_TOKEN"])));
+    world.reject(submit(with_secrets(&["HF_TOKEN"])));
     world.accept(set("default", "S3_KEY", b"bb"));
-    let refusal = world.refuse(submit(asking(&["S3_KEY", "HF_TOKEN"])));
-    assert_eq!(refusal.message, "tenant default has no secret \"HF_TOKEN\"");
-    assert_eq!(refusal.allowed.as_deref(), Some("S3_KEY"));
-    world.submit(asking(&["S3_KEY"]));
-    let many = vec!["S3_KEY"; MOST_SECRETS_OF_A_RUN + 1];
-    world.refuse(submit(asking(&many)));
+    let rejection = world.reject(submit(with_secrets(&["S3_KEY", "HF_TOKEN"])));
+    assert_eq!(
+        rejection.message,
+        "tenant default has no secret \"HF_TOKEN\""
+    );
+    assert_eq!(rejection.allowed.as_deref(), Some("S3_KEY"));
+    world.submit(with_secrets(&["S3_KEY"]));
+    let many = vec!["S3_KEY"; MAX_SECRETS_PER_RUN + 1];
+    world.reject(submit(with_secrets(&many)));
 }
 
 #[test]
-fn a_secret_is_given_to_a_member_while_it_lives_and_under_its_epoch() {
+fn delivers_secrets_only_to_live_rank_in_current_epoch() {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     world.accept(set("default", "HF_TOKEN", b"aa"));
     world.accept(set("default", "S3_KEY", b"bb"));
-    let run = world.submit(asking(&["HF_TOKEN"]));
+    let run = world.submit(with_secrets(&["HF_TOKEN"]));
     world.place_on(run, &[("node-1", &[0])]);
     let epoch = world.attempt(run).epoch;
-    let one =
-        |sealed: Option<&[u8]>| Some(vec![("HF_TOKEN".to_owned(), sealed.map(<[u8]>::to_vec))]);
-    assert_eq!(given(&world, run, epoch), one(Some(b"aa")));
-    assert_eq!(given(&world, run, Epoch(epoch.0 - 1)), None);
+    let one = |ciphertext: Option<&[u8]>| {
+        Some(vec![(
+            "HF_TOKEN".to_owned(),
+            ciphertext.map(<[u8]>::to_vec),
+        )])
+    };
+    assert_eq!(delivered(&world, run, epoch), one(Some(b"aa")));
+    assert_eq!(delivered(&world, run, Epoch(epoch.0 - 1)), None);
     world.accept(set("default", "HF_TOKEN", b"cc"));
-    assert_eq!(given(&world, run, epoch), one(Some(b"cc")), "a new value");
+    assert_eq!(
+        delivered(&world, run, epoch),
+        one(Some(b"cc")),
+        "a new value"
+    );
     world.accept(remove("HF_TOKEN"));
-    assert_eq!(given(&world, run, epoch), one(None), "it is gone");
+    assert_eq!(delivered(&world, run, epoch), one(None), "it is gone");
     world.end(run, 0, EndKind::Exited { code: 0 });
-    assert_eq!(given(&world, run, epoch), None, "it has ended");
+    assert_eq!(delivered(&world, run, epoch), None, "it has ended");
 }
 
 #[test]
-fn a_secret_has_a_good_name_and_a_value_of_reasonable_size() {
+fn validates_secret_name_size_and_count() {
     let mut world = World::new();
     for bad in [
         set("default", "../key", b"aa"),
@@ -115,22 +126,22 @@ fn a_secret_has_a_good_name_and_a_value_of_reasonable_size() {
         set("nobody", "KEY", b"aa"),
         remove("KEY"),
     ] {
-        world.refuse(bad);
+        world.reject(bad);
     }
     for number in 0..256 {
         world.accept(set("default", &format!("key-{number}"), b"aa"));
     }
-    world.refuse(set("default", "one-more", b"aa"));
+    world.reject(set("default", "one-more", b"aa"));
     world.accept(set("default", "key-7", b"bb"));
     world.accept(remove("key-7"));
     world.accept(set("default", "one-more", b"aa"));
 }
 
 #[test]
-fn the_audit_names_secrets_and_never_keeps_a_value() {
+fn audit_log_has_secret_names_but_no_values() {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     world.accept(set("default", "HF_TOKEN", b"SEALED"));
-    world.submit(asking(&["HF_TOKEN"]));
+    world.submit(with_secrets(&["HF_TOKEN"]));
     world.accept(remove("HF_TOKEN"));
     let audit = audit(&world);
     assert!(
@@ -145,22 +156,22 @@ fn the_audit_names_secrets_and_never_keeps_a_value() {
             .any(|line| line == "secret.remove default/HF_TOKEN ")
     );
     let value = format!("{:?}", b"SEALED");
-    let is_kept = audit
+    let is_leaked = audit
         .iter()
         .any(|line| line.contains("SEALED") || line.contains(&value));
-    assert!(!is_kept, "{audit:?}");
+    assert!(!is_leaked, "{audit:?}");
 }
 
 #[test]
-fn an_exception_wants_a_reason_that_says_something_and_is_audited_with_it() {
+fn exception_requires_meaningful_reason_and_is_audited() {
     let mut world = World::new();
     let root = Exception::WritableRoot;
     for no_reason in ["", "because", "  "] {
-        world.refuse(allow(root, Some(no_reason)));
+        world.reject(allow(root, Some(no_reason)));
     }
-    let refusal = world.refuse(allow(root, None));
+    let rejection = world.reject(allow(root, None));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "tenant default has no exception writable-root"
     );
     let reason = "the simulator writes beside its own program";
@@ -177,14 +188,14 @@ fn an_exception_wants_a_reason_that_says_something_and_is_audited_with_it() {
 }
 
 #[test]
-fn what_an_older_coordinator_could_not_read_waits_for_its_upgrade() {
+fn secret_commands_are_feature_gated() {
     for new in [
         set("default", "KEY", b"aa"),
         remove("KEY"),
         allow(Exception::HostNetwork, None),
-        submit(asking(&["KEY"])),
+        submit(with_secrets(&["KEY"])),
     ] {
         assert_eq!(new.feature_level(), SECRETS_LEVEL, "{new:?}");
     }
-    assert_eq!(submit(asking(&[])).feature_level(), 1);
+    assert_eq!(submit(with_secrets(&[])).feature_level(), 1);
 }

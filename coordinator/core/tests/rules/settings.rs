@@ -1,29 +1,29 @@
 //! What platform engineers set: pools, tenants, quotas, the policy, tokens.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::access::Token;
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_fixtures::*;
 use platform_spec::{Policy, Role, TenantName, UserName, WorkloadSpec};
 
 #[test]
-fn a_policy_changes_only_from_the_version_in_force() {
+fn rejects_policy_change_with_stale_version() {
     let mut world = World::new();
-    let read = world.state.policy().clone();
+    let stale = world.state.policy().clone();
     world.set_policy(|policy| policy.currency = "EUR".to_owned());
     assert_eq!(world.state.policy().version, 2);
-    let refusal = world.refuse(Command::SetPolicy(commands::SetPolicy {
-        policy: Box::new(read),
+    let rejection = world.reject(Command::SetPolicy(commands::SetPolicy {
+        policy: Box::new(stale),
     }));
-    assert_eq!(refusal.kind, RefusalKind::Conflict);
+    assert_eq!(rejection.kind, RejectionKind::Conflict);
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "the change is of policy version 1, and version 2 is in force"
     );
 }
 
 #[test]
-fn a_policy_that_could_never_be_kept_is_refused() {
+fn rejects_invalid_policy() {
     type Change = fn(&mut Policy);
     let table: &[(Change, &str)] = &[
         (
@@ -67,17 +67,17 @@ fn a_policy_that_could_never_be_kept_is_refused() {
         let mut policy = world.state.policy().clone();
         change(&mut policy);
         let checked = world.state.check_policy(&policy);
-        let refusal = world.refuse(Command::SetPolicy(commands::SetPolicy {
+        let rejection = world.reject(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }));
-        assert_eq!(checked, Err(refusal.clone()), "as a dry run says");
-        assert_eq!(refusal.kind, RefusalKind::Invalid);
-        assert!(refusal.message.contains(expected), "{refusal:?}");
+        assert_eq!(checked, Err(rejection.clone()), "as a dry run says");
+        assert_eq!(rejection.kind, RejectionKind::Invalid);
+        assert!(rejection.message.contains(expected), "{rejection:?}");
     }
 }
 
 #[test]
-fn pools_are_created_once_and_set_when_they_are_there() {
+fn pool_create_and_update_check_existence() {
     let mut world = World::new();
     let set = |must_exist, description: &str| {
         Command::SetPool(commands::SetPool {
@@ -89,25 +89,28 @@ fn pools_are_created_once_and_set_when_they_are_there() {
         })
     };
     assert_eq!(
-        world.refuse(set(Some(true), "x")).kind,
-        RefusalKind::NotFound
+        world.reject(set(Some(true), "x")).kind,
+        RejectionKind::NotFound
     );
     world.accept(set(Some(false), "for the brave"));
     assert_eq!(
-        world.refuse(set(Some(false), "x")).kind,
-        RefusalKind::Conflict
+        world.reject(set(Some(false), "x")).kind,
+        RejectionKind::Conflict
     );
     world.accept(set(Some(true), "for all"));
     assert_eq!(world.state.pools()["gold"].description, "for all");
-    assert_eq!(world.refuse(set(None, "a\u{7}")).kind, RefusalKind::Invalid);
     assert_eq!(
-        world.refuse(set(None, &"a".repeat(501))).kind,
-        RefusalKind::Invalid
+        world.reject(set(None, "a\u{7}")).kind,
+        RejectionKind::Invalid
+    );
+    assert_eq!(
+        world.reject(set(None, &"a".repeat(501))).kind,
+        RejectionKind::Invalid
     );
 }
 
 #[test]
-fn tenants_and_quotas_name_what_is_not_there() {
+fn tenant_and_quota_commands_validate_references() {
     let mut world = World::new();
     let tenant = tenant_name("nlp");
     let quota = |tenant: &str, pool: &str, gpu_milli| {
@@ -121,27 +124,27 @@ fn tenants_and_quotas_name_what_is_not_there() {
         })
     };
     assert_eq!(
-        world.refuse(quota("nlp", "default", None)).kind,
-        RefusalKind::NotFound
+        world.reject(quota("nlp", "default", None)).kind,
+        RejectionKind::NotFound
     );
     world.accept(Command::CreateTenant(commands::CreateTenant {
         tenant: tenant.clone(),
         parent: None,
         weight: None,
     }));
-    let again = world.refuse(Command::CreateTenant(commands::CreateTenant {
+    let again = world.reject(Command::CreateTenant(commands::CreateTenant {
         tenant: tenant.clone(),
         parent: None,
         weight: None,
     }));
     assert_eq!(again.message, "tenant nlp exists already");
     assert_eq!(
-        world.refuse(quota("nlp", "gold", None)).kind,
-        RefusalKind::NotFound
+        world.reject(quota("nlp", "gold", None)).kind,
+        RejectionKind::NotFound
     );
     assert_eq!(
-        world.refuse(quota("nlp", "default", Some(u64::MAX))).kind,
-        RefusalKind::Invalid
+        world.reject(quota("nlp", "default", Some(u64::MAX))).kind,
+        RejectionKind::Invalid
     );
     world.accept(quota("nlp", "default", Some(2_000)));
     assert_eq!(
@@ -153,7 +156,7 @@ fn tenants_and_quotas_name_what_is_not_there() {
 }
 
 #[test]
-fn tokens_are_added_once_and_withdrawn_for_good() {
+fn tokens_are_unique_and_revocable() {
     let mut world = World::new();
     let token = Token {
         id: "t-1".to_owned(),
@@ -175,29 +178,29 @@ fn tokens_are_added_once_and_withdrawn_for_good() {
     world.accept(create("aa", &token));
     assert_eq!(world.state.tokens()["aa"].created_us, world.now_us);
     assert_eq!(
-        world.refuse(create("aa", &token)).kind,
-        RefusalKind::Conflict
+        world.reject(create("aa", &token)).kind,
+        RejectionKind::Conflict
     );
     assert_eq!(
-        world.refuse(create("bb", &token)).kind,
-        RefusalKind::Conflict
+        world.reject(create("bb", &token)).kind,
+        RejectionKind::Conflict
     );
-    let stranger = Token {
+    let unknown_tenant = Token {
         tenant: tenant_name("nobody"),
         ..token
     };
     assert_eq!(
-        world.refuse(create("cc", &stranger)).kind,
-        RefusalKind::NotFound
+        world.reject(create("cc", &unknown_tenant)).kind,
+        RejectionKind::NotFound
     );
     world.accept(Command::RevokeToken(commands::RevokeToken {
         id: "t-1".to_owned(),
     }));
     assert!(world.state.tokens()["aa"].revoked);
-    let refusal = world.refuse(Command::RevokeToken(commands::RevokeToken {
+    let rejection = world.reject(Command::RevokeToken(commands::RevokeToken {
         id: "t-9".to_owned(),
     }));
-    assert_eq!(refusal.kind, RefusalKind::NotFound);
+    assert_eq!(rejection.kind, RejectionKind::NotFound);
     assert!(
         world
             .audit()
@@ -208,7 +211,7 @@ fn tokens_are_added_once_and_withdrawn_for_good() {
 }
 
 #[test]
-fn an_invitation_gives_newcomers_tokens_of_their_own_until_it_ends() {
+fn invitation_issues_member_tokens_until_expiry() {
     let mut world = World::new();
     let token = |id: &str, user: &str, role: Role, expires_us: Option<u64>| Token {
         id: id.to_owned(),
@@ -226,7 +229,7 @@ fn an_invitation_gives_newcomers_tokens_of_their_own_until_it_ends() {
         hash: "aa".to_owned(),
         token: token("t-1", "invitation", Role::Invitation, Some(end_us)),
     }));
-    let answer = |invitation: &str, id: &str, user: &str| {
+    let redeem = |invitation: &str, id: &str, user: &str| {
         Command::AcceptInvitation(commands::AcceptInvitation {
             invitation: invitation.to_owned(),
             hash: format!("hash of {id}"),
@@ -234,14 +237,14 @@ fn an_invitation_gives_newcomers_tokens_of_their_own_until_it_ends() {
             token: token(id, user, Role::PlatformAdmin, None),
         })
     };
-    world.accept(answer("t-1", "t-2", "ana"));
+    world.accept(redeem("t-1", "t-2", "ana"));
     assert_eq!(world.state.tokens()["hash of t-2"].role, Role::Member);
-    let taken = world.refuse(answer("t-1", "t-3", "ana"));
-    assert_eq!(taken.kind, RefusalKind::Conflict);
+    let taken = world.reject(redeem("t-1", "t-3", "ana"));
+    assert_eq!(taken.kind, RejectionKind::Conflict);
     // A member's own token invites nobody.
-    let refusal = world.refuse(answer("t-2", "t-3", "ben"));
-    assert_eq!(refusal.kind, RefusalKind::NotFound);
-    world.accept(answer("t-1", "t-3", "ben"));
+    let rejection = world.reject(redeem("t-2", "t-3", "ben"));
+    assert_eq!(rejection.kind, RejectionKind::NotFound);
+    world.accept(redeem("t-1", "t-3", "ben"));
     world.accept(Command::NoteLogin(commands::NoteLogin {
         user: UserName::new("ben").expect("a good name"),
     }));
@@ -252,12 +255,12 @@ fn an_invitation_gives_newcomers_tokens_of_their_own_until_it_ends() {
             .any(|entry| entry.action == "user.login")
     );
     world.now_us = end_us;
-    let refusal = world.refuse(answer("t-1", "t-4", "cem"));
-    assert_eq!(refusal.kind, RefusalKind::NotFound);
+    let rejection = world.reject(redeem("t-1", "t-4", "cem"));
+    assert_eq!(rejection.kind, RejectionKind::NotFound);
 }
 
 #[test]
-fn another_policy_is_tried_on_what_was_submitted_and_binds_nobody() {
+fn policy_dry_run_checks_past_runs_without_changing_state() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let run = |model: &str, memory_mib| WorkloadSpec {
         model: Some(model.to_owned()),
@@ -273,18 +276,20 @@ fn another_policy_is_tried_on_what_was_submitted_and_binds_nobody() {
     let before = world.state.digest();
     let mut policy = world.state.policy().clone();
     policy.gpu_memory_caps_mib.insert("bert".to_owned(), 20_000);
-    let refused = |since_us| {
-        let (judged, refused) = world.state.rehearse(&policy, since_us, 100, |_| Ok(()));
-        let refused: Vec<String> = refused.into_iter().map(|one| one.what).collect();
-        (judged, refused)
+    let rejected = |since_us| {
+        let (checked, rejected) = world
+            .state
+            .dry_run_policy(&policy, since_us, 100, |_| Ok(()));
+        let rejected: Vec<String> = rejected.into_iter().map(|one| one.subject).collect();
+        (checked, rejected)
     };
-    assert_eq!(refused(since_us), (3, vec![large.to_string()]));
-    assert_eq!(refused(0), (4, vec![large.to_string(), old.to_string()]));
+    assert_eq!(rejected(since_us), (3, vec![large.to_string()]));
+    assert_eq!(rejected(0), (4, vec![large.to_string(), old.to_string()]));
     assert_eq!(world.state.digest(), before);
 }
 
 #[test]
-fn a_run_that_names_no_time_limit_gets_the_one_of_the_policy() {
+fn time_limit_defaults_to_policy_value() {
     let limited = |time_limit_ms| WorkloadSpec {
         time_limit_ms,
         ..spec()

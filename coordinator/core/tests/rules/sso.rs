@@ -3,7 +3,7 @@
 use coordinator_core::access::{Grantor, Token};
 use coordinator_core::commands::{
     AcceptInvitation, AdoptRules, Command, CreateToken, EndAccess, LinkAccount, NoteTokenUses,
-    RenewAccount, RenewToken, RevokeToken, SetSignOn, SignOn,
+    RenewAccount, RenewToken, RevokeToken, SetSso, SsoLogin,
 };
 use coordinator_core::notifications::{ChannelOwner, Topic};
 use coordinator_core::sso::Profile;
@@ -38,7 +38,7 @@ fn set(world: &World, change: impl FnOnce(&mut SignOnSettings)) -> Command {
         ..SignOnSettings::default()
     };
     change(&mut settings);
-    Command::SetSignOn(SetSignOn {
+    Command::SetSignOn(SetSso {
         policy_version: world.state.policy().version,
         settings: Some(Box::new(settings)),
         sealed_secret: Some(b"sealed".to_vec()),
@@ -63,8 +63,8 @@ fn profile(subject: &str, groups: &[&str]) -> Box<Profile> {
 }
 
 /// The token gets `id` as its id and its hash.
-fn sign_on(id: &str, subject: &str, name: &str, groups: &[&str]) -> Command {
-    Command::SignOn(SignOn {
+fn log_in(id: &str, subject: &str, name: &str, groups: &[&str]) -> Command {
+    Command::SignOn(SsoLogin {
         issuer: ISSUER.to_owned(),
         profile: profile(subject, groups),
         suggested_name: name.to_owned(),
@@ -84,7 +84,7 @@ fn renew_ana(world: &World, groups: &[&str]) -> Command {
     })
 }
 
-fn end_ana(confirmed_us: Option<u64>) -> Command {
+fn deactivate_ana(confirmed_us: Option<u64>) -> Command {
     Command::EndAccess(EndAccess {
         user: user("ana"),
         confirmed_us,
@@ -118,9 +118,9 @@ fn create(id: &str, name: &str, tenant: &str, role: Role) -> Command {
 }
 
 /// Whom a token speaks for now: `ana nlp member`, or `-`.
-fn rights(world: &World, id: &str) -> String {
+fn identity(world: &World, id: &str) -> String {
     let token = world.state.tokens().get(id);
-    let token = token.filter(|token| token.holds(world.now_us));
+    let token = token.filter(|token| token.is_active(world.now_us));
     token.map_or("-".to_owned(), |token| {
         format!("{} {} {}", token.user, token.tenant, token.role.as_str())
     })
@@ -132,9 +132,9 @@ fn anas_role(world: &World, tenant: &str) -> Option<Role> {
 }
 
 #[test]
-fn a_channel_follows_its_owner_to_another_tenant_and_outlives_their_token() {
+fn channel_moves_with_owner_and_survives_token_expiry() {
     let mut world = world();
-    world.accept(sign_on("t1", "s-1", "ana", &["nlp"]));
+    world.accept(log_in("t1", "s-1", "ana", &["nlp"]));
     let [before, after] =
         ["nlp", "vision"].map(|one| ChannelOwner::User(user("ana"), tenant_name(one)));
     world.accept(super::notifications::set(
@@ -150,44 +150,44 @@ fn a_channel_follows_its_owner_to_another_tenant_and_outlives_their_token() {
 }
 
 #[test]
-fn the_highest_role_counts_and_the_first_rule_among_equals() {
+fn highest_role_wins_and_first_rule_breaks_ties() {
     let mut world = world();
-    world.accept(sign_on("a", "1", "ana", &["vision", "nlp"]));
-    world.accept(sign_on("b", "2", "bob", &["vision", "leads"]));
-    assert_eq!(rights(&world, "a"), "ana nlp member");
-    assert_eq!(rights(&world, "b"), "bob nlp tenant-admin");
-    let refusal = world.refuse(sign_on("c", "3", "cy", &["sales"]));
-    assert!(refusal.message.contains(r#"["sales"]"#), "{refusal:?}");
+    world.accept(log_in("a", "1", "ana", &["vision", "nlp"]));
+    world.accept(log_in("b", "2", "bob", &["vision", "leads"]));
+    assert_eq!(identity(&world, "a"), "ana nlp member");
+    assert_eq!(identity(&world, "b"), "bob nlp tenant-admin");
+    let rejection = world.reject(log_in("c", "3", "cy", &["sales"]));
+    assert!(rejection.message.contains(r#"["sales"]"#), "{rejection:?}");
 }
 
 #[test]
-fn tokens_expire_without_the_provider_and_schedules_keep_their_owners_role() {
+fn provider_outage_expires_tokens_but_preserves_owner_role() {
     let mut world = world();
-    world.accept(sign_on("a", "1", "ana", &["nlp"]));
+    world.accept(log_in("a", "1", "ana", &["nlp"]));
     world.now_us += HOUR_US;
-    assert_eq!(rights(&world, "a"), "-");
+    assert_eq!(identity(&world, "a"), "-");
     assert_eq!(anas_role(&world, "nlp"), Some(Role::Member));
     world.accept(renew_ana(&world, &["nlp"]));
-    assert_eq!(rights(&world, "a"), "ana nlp member");
+    assert_eq!(identity(&world, "a"), "ana nlp member");
 
     world.now_us += 30 * DAY_US;
     world.accept(renew_ana(&world, &["nlp"]));
-    assert_eq!(rights(&world, "a"), "-", "a session ends after 30 days");
+    assert_eq!(identity(&world, "a"), "-", "a session ends after 30 days");
     assert_eq!(anas_role(&world, "nlp"), Some(Role::Member));
     world.now_us += 90 * DAY_US;
     assert_eq!(anas_role(&world, "nlp"), None);
 }
 
 #[test]
-fn a_change_of_groups_moves_tokens_and_revokes_what_allows_more() {
+fn group_change_updates_sessions_and_revokes_overprivileged_tokens() {
     let mut world = world();
-    world.accept(sign_on("a", "1", "ana", &["leads"]));
+    world.accept(log_in("a", "1", "ana", &["leads"]));
     world.accept(create("admin", "ana", "nlp", Role::TenantAdmin));
     world.accept(create("member", "ana", "nlp", Role::Member));
     world.accept(create("invitation", "invitation", "nlp", Role::Invitation));
-    world.refuse(create("more", "ana", "nlp", Role::PlatformAdmin));
-    world.refuse(create("elsewhere", "ana", "vision", Role::Member));
-    let all = |world: &World| ["a", "admin", "member", "invitation"].map(|id| rights(world, id));
+    world.reject(create("more", "ana", "nlp", Role::PlatformAdmin));
+    world.reject(create("elsewhere", "ana", "vision", Role::Member));
+    let all = |world: &World| ["a", "admin", "member", "invitation"].map(|id| identity(world, id));
 
     world.accept(renew_ana(&world, &["leads"]));
     assert!(!all(&world).contains(&"-".to_owned()));
@@ -202,43 +202,43 @@ fn a_change_of_groups_moves_tokens_and_revokes_what_allows_more() {
 }
 
 #[test]
-fn who_leaves_loses_all_their_tokens_for_good_and_machines_keep_theirs() {
+fn deactivation_revokes_user_tokens_but_not_service_tokens() {
     let mut world = world();
-    world.accept(sign_on("a", "1", "ana", &["leads"]));
+    world.accept(log_in("a", "1", "ana", &["leads"]));
     world.accept(create("own", "ana", "nlp", Role::Member));
     world.accept(create("invitation", "invitation", "nlp", Role::Invitation));
     world.accept(create("ci", "ci", "nlp", Role::Member));
     let late = renew_ana(&world, &["leads"]);
-    world.accept(end_ana(None));
-    world.refuse(late);
+    world.accept(deactivate_ana(None));
+    world.reject(late);
     assert_eq!(anas_role(&world, "nlp"), None);
-    world.refuse(create("new", "ana", "nlp", Role::Member));
+    world.reject(create("new", "ana", "nlp", Role::Member));
 
-    world.accept(sign_on("back", "1", "renamed", &["leads"]));
+    world.accept(log_in("back", "1", "renamed", &["leads"]));
     assert_eq!(
-        ["a", "own", "invitation", "ci", "back"].map(|id| rights(&world, id)),
+        ["a", "own", "invitation", "ci", "back"].map(|id| identity(&world, id)),
         ["-", "-", "-", "ci nlp member", "ana nlp tenant-admin"]
     );
 }
 
 #[test]
-fn an_answer_about_an_older_refresh_token_does_not_end_a_newer_login() {
+fn stale_refresh_failure_does_not_end_newer_login() {
     let mut world = world();
-    world.accept(sign_on("a", "1", "ana", &["nlp"]));
-    let asked_us = world.now_us;
+    world.accept(log_in("a", "1", "ana", &["nlp"]));
+    let refresh_us = world.now_us;
     world.now_us += 1;
-    world.accept(sign_on("b", "1", "ana", &["nlp"]));
-    world.refuse(end_ana(Some(asked_us)));
+    world.accept(log_in("b", "1", "ana", &["nlp"]));
+    world.reject(deactivate_ana(Some(refresh_us)));
 }
 
 #[test]
-fn nobody_gets_a_name_that_is_in_use_unless_an_administrator_links_it() {
+fn existing_user_name_requires_admin_link() {
     let mut world = world();
-    world.accept(sign_on("a", "1", "ana", &["nlp"]));
+    world.accept(log_in("a", "1", "ana", &["nlp"]));
     world.accept(create("old", "bob", "vision", Role::Member));
     for name in ["ana", "bob", "Not a name"] {
-        let refusal = world.refuse(sign_on("x", "2", name, &["nlp"]));
-        assert!(refusal.hint.unwrap().contains("sign-on link"), "{name}");
+        let rejection = world.reject(log_in("x", "2", name, &["nlp"]));
+        assert!(rejection.hint.unwrap().contains("sign-on link"), "{name}");
     }
     world.accept(create(
         "invitation",
@@ -246,64 +246,64 @@ fn nobody_gets_a_name_that_is_in_use_unless_an_administrator_links_it() {
         "vision",
         Role::Invitation,
     ));
-    world.refuse(Command::AcceptInvitation(AcceptInvitation {
+    world.reject(Command::AcceptInvitation(AcceptInvitation {
         invitation: "invitation".to_owned(),
         hash: "x".to_owned(),
         token: token("x", "ana", "vision", Role::Member),
     }));
 
-    world.refuse(link("bob", "1"));
+    world.reject(link("bob", "1"));
     world.accept(link("bob", "2"));
-    world.accept(sign_on("b", "2", "robert", &["vision"]));
-    assert_eq!(rights(&world, "b"), "bob vision member");
-    assert_eq!(rights(&world, "old"), "bob vision member");
+    world.accept(log_in("b", "2", "robert", &["vision"]));
+    assert_eq!(identity(&world, "b"), "bob vision member");
+    assert_eq!(identity(&world, "old"), "bob vision member");
 
     world.accept(create("one", "cy", "nlp", Role::Member));
     world.accept(create("other", "cy", "vision", Role::Member));
-    world.refuse(link("cy", "3"));
+    world.reject(link("cy", "3"));
 }
 
 #[test]
-fn new_settings_apply_at_once_and_another_providers_subjects_are_other_people() {
+fn settings_apply_immediately_and_subjects_are_scoped_to_issuer() {
     let mut world = world();
-    world.accept(sign_on("a", "1", "ana", &["nlp"]));
+    world.accept(log_in("a", "1", "ana", &["nlp"]));
     let outdated = set(&world, |_| {});
     world.accept(set(&world, |new| new.groups[0].role = Role::Viewer));
-    assert_eq!(rights(&world, "a"), "ana nlp viewer");
-    world.refuse(outdated);
-    world.refuse(set(&world, |new| new.groups[0].role = Role::Agent));
-    world.refuse(set(&world, |new| {
+    assert_eq!(identity(&world, "a"), "ana nlp viewer");
+    world.reject(outdated);
+    world.reject(set(&world, |new| new.groups[0].role = Role::Agent));
+    world.reject(set(&world, |new| {
         new.groups[0].tenant = tenant_name("none")
     }));
-    world.refuse(set(&world, |new| new.groups[0].group = "vision".to_owned()));
-    world.refuse(set(&world, |new| new.token_life_ms = u64::MAX));
+    world.reject(set(&world, |new| new.groups[0].group = "vision".to_owned()));
+    world.reject(set(&world, |new| new.token_life_ms = u64::MAX));
 
     let other = "https://other.example";
     world.accept(set(&world, |new| new.issuer = other.to_owned()));
-    assert_eq!(rights(&world, "a"), "-");
-    let mut login = sign_on("b", "1", "ana", &["nlp"]);
-    world.refuse(login.clone());
+    assert_eq!(identity(&world, "a"), "-");
+    let mut login = log_in("b", "1", "ana", &["nlp"]);
+    world.reject(login.clone());
     if let Command::SignOn(login) = &mut login {
         login.issuer = other.to_owned();
     }
-    world.refuse(login.clone());
+    world.reject(login.clone());
     world.accept(link("ana", "1"));
     world.accept(login);
-    assert_eq!(rights(&world, "b"), "ana nlp member");
+    assert_eq!(identity(&world, "b"), "ana nlp member");
 }
 
 #[test]
-fn logins_do_not_grow_the_state_without_bound() {
+fn limits_sessions_per_user() {
     let mut world = world();
     for number in 0..60 {
         world.now_us += 1;
         let id = number.to_string();
-        world.accept(sign_on(&id, "1", "ana", &["nlp"]));
+        world.accept(log_in(&id, "1", "ana", &["nlp"]));
         let used_us = [(id, world.now_us)].into();
         world.accept(Command::NoteTokenUses(NoteTokenUses { used_us }));
     }
     assert_eq!(world.state.tokens().len(), 50);
-    assert_eq!(rights(&world, "10"), "ana nlp member");
+    assert_eq!(identity(&world, "10"), "ana nlp member");
     assert_eq!(world.state.last_use_us("9"), None);
     assert_eq!(world.state.last_use_us("59"), Some(world.now_us));
 }
@@ -334,12 +334,12 @@ fn revoke(id: &str) -> Command {
 }
 
 #[test]
-fn a_delegated_token_survives_a_logout_and_ends_with_a_change_of_tenant() {
+fn delegated_token_survives_logout_but_not_tenant_change() {
     let mut world = world();
     world.accept(Command::AdoptRules(AdoptRules {
         level: INTEGRITY_LEVEL,
     }));
-    world.accept(sign_on("session", "s-1", "ana", &["nlp"]));
+    world.accept(log_in("session", "s-1", "ana", &["nlp"]));
     world.accept(delegate("service", "shop"));
     world.accept(revoke("session"));
     assert!(is_valid(&world, "service"));
@@ -350,7 +350,7 @@ fn a_delegated_token_survives_a_logout_and_ends_with_a_change_of_tenant() {
 }
 
 #[test]
-fn delegated_tokens_and_invitations_are_suspended_while_their_grantor_has_expired() {
+fn expired_grantor_suspends_delegated_tokens_and_invitations() {
     let mut world = world();
     let renew = |expires_us| {
         Command::RenewToken(RenewToken {
@@ -369,5 +369,5 @@ fn delegated_tokens_and_invitations_are_suspended_while_their_grantor_has_expire
     world.accept(renew(3 * DAY_US));
     assert!(is_valid(&world, "script") && is_valid(&world, "link"));
     world.accept(revoke("own"));
-    assert!(world.refuse(renew(4 * DAY_US)).message.contains("revoked"));
+    assert!(world.reject(renew(4 * DAY_US)).message.contains("revoked"));
 }

@@ -1,6 +1,6 @@
 //! To the other coordinators: a queue and a task for each.
 
-use super::protocol::{LARGEST_MESSAGE_BYTES, SNAPSHOT_CHUNK_BYTES};
+use super::protocol::{MAX_MESSAGE_BYTES, SNAPSHOT_CHUNK_BYTES};
 use crate::DriverHandle;
 use crate::storage::open_snapshot;
 use platform_proto::peer::peer_service_client::PeerServiceClient;
@@ -22,18 +22,18 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Messages waiting for one peer. Raft has at most 256 appends under way to each; what does not fit is
 /// lost, and said again.
-const MESSAGES_WAITING: usize = 1024;
+const MAX_QUEUED_MESSAGES: usize = 1024;
 /// Batches on their way into the connection.
-const BATCHES_IN_FLIGHT: usize = 16;
+const MAX_BATCHES_IN_FLIGHT: usize = 16;
 /// Messages that go together have at most so much, unless one alone has more. What is on its way beside them, a vote or a
 /// heartbeat, waits for no longer than that takes.
-const BATCH_BYTES: usize = 4 * 1024 * 1024;
+const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Between two tries to reach a peer. An election takes five to ten times as long.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// An election without a timeout takes two writes and two messages.
-const TURN: Duration = Duration::from_millis(60);
+const ELECTION_STAGGER: Duration = Duration::from_millis(60);
 /// A machine refuses a connection as fast as it answers at all.
-const REFUSED_WITHIN: Duration = Duration::from_millis(250);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 /// A peer that does not answer a ping within this is connected to anew.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
@@ -50,7 +50,7 @@ struct Shared {
     /// Of this member: here lie the snapshots that are sent.
     directory: PathBuf,
     /// Known from joining, before the state says more.
-    introduced: BTreeMap<u64, String>,
+    seed_addresses: BTreeMap<u64, String>,
     driver: OnceLock<DriverHandle>,
 }
 
@@ -60,7 +60,7 @@ impl Peers {
         own_id: u64,
         connector: Connector,
         directory: PathBuf,
-        introduced: BTreeMap<u64, String>,
+        seed_addresses: BTreeMap<u64, String>,
     ) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -68,19 +68,19 @@ impl Peers {
                 runtime: Handle::current(),
                 connector,
                 directory,
-                introduced,
+                seed_addresses,
                 driver: OnceLock::new(),
             }),
         }
     }
 
     /// The driver whose messages these are, and who is told what became of them.
-    pub fn begin(&self, driver: DriverHandle) {
+    pub fn attach(&self, driver: DriverHandle) {
         let _ = self.shared.driver.set(driver);
     }
 
     /// Every other coordinator, by id.
-    pub fn others(&self) -> Vec<u64> {
+    pub fn peer_ids(&self) -> Vec<u64> {
         let known = self.shared.driver.get().map(|driver| {
             driver.read(|state| {
                 let ids = state.cluster().coordinators.keys().copied();
@@ -113,16 +113,16 @@ impl Peers {
                     continue;
                 }
                 let queue = queues.entry(to).or_insert_with(|| {
-                    let (queue, waiting) = mpsc::channel(MESSAGES_WAITING);
+                    let (queue, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
                     shared
                         .runtime
-                        .spawn(speak(Arc::clone(&shared), to, waiting));
+                        .spawn(send_loop(Arc::clone(&shared), to, receiver));
                     queue
                 });
                 if queue.try_send(message).is_err()
                     && let Some(driver) = shared.driver.get()
                 {
-                    driver.unreachable(to);
+                    driver.report_unreachable(to);
                 }
             }
         })
@@ -138,29 +138,29 @@ impl Shared {
                 coordinators.get(&peer).map(|one| one.address.clone())
             })
         });
-        known.or_else(|| self.introduced.get(&peer).cloned())
+        known.or_else(|| self.seed_addresses.get(&peer).cloned())
     }
 
     /// Whether a peer's process has ended: then its machine refuses connections, which says so at once.
-    async fn look_for(&self, peer: u64, driver: &DriverHandle) {
+    async fn probe(&self, peer: u64, driver: &DriverHandle) {
         let Some(address) = self.address(peer) else {
             return;
         };
         // One after the other, or two followers would split the votes.
-        let before = driver.read(|state| {
+        let position = driver.read(|state| {
             let coordinators = state.cluster().coordinators.keys();
             coordinators
                 .filter(|id| **id < self.own_id && **id != peer)
                 .count()
         });
-        let turn = TURN * u32::try_from(before).unwrap_or(u32::MAX);
-        tokio::time::sleep(turn).await;
+        let delay = ELECTION_STAGGER * u32::try_from(position).unwrap_or(u32::MAX);
+        tokio::time::sleep(delay).await;
         // A machine that says nothing may only be cut off, and is spoken to again soon.
-        let connecting = tokio::time::timeout(REFUSED_WITHIN, TcpStream::connect(&address));
+        let connecting = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address));
         if let Ok(Err(error)) = connecting.await
             && error.kind() == std::io::ErrorKind::ConnectionRefused
         {
-            driver.gone(peer);
+            driver.report_peer_down(peer);
         }
     }
 
@@ -174,59 +174,59 @@ impl Shared {
             .keep_alive_timeout(KEEP_ALIVE)
             .keep_alive_while_idle(true);
         let channel = endpoint.connect_with_connector_lazy(self.connector.clone());
-        Ok(PeerServiceClient::new(channel).max_encoding_message_size(LARGEST_MESSAGE_BYTES))
+        Ok(PeerServiceClient::new(channel).max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 }
 
 /// Sends what waits for a peer, over one stream for as long as it holds.
-async fn speak(shared: Arc<Shared>, peer: u64, mut waiting: mpsc::Receiver<Message>) {
-    let mut is_told = false;
+async fn send_loop(shared: Arc<Shared>, peer: u64, mut receiver: mpsc::Receiver<Message>) {
+    let mut has_warned = false;
     loop {
-        match one_stream(&shared, peer, &mut waiting).await {
+        match run_stream(&shared, peer, &mut receiver).await {
             Ok(()) => return,
             Err(status) => {
                 // Once for each outage, or a night of it fills the log.
-                if !std::mem::replace(&mut is_told, true) {
+                if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(peer, code = ?status.code(), message = status.message(), "no way to a coordinator");
                 }
             }
         }
         if let Some(driver) = shared.driver.get() {
-            driver.unreachable(peer);
-            shared.look_for(peer, driver).await;
+            driver.report_unreachable(peer);
+            shared.probe(peer, driver).await;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         // What has waited meanwhile is old news to raft, and would only delay what is new.
-        while waiting.try_recv().is_ok() {}
+        while receiver.try_recv().is_ok() {}
     }
 }
 
 /// Ends well when the driver has gone.
-async fn one_stream(
+async fn run_stream(
     shared: &Shared,
     peer: u64,
-    waiting: &mut mpsc::Receiver<Message>,
+    receiver: &mut mpsc::Receiver<Message>,
 ) -> Result<(), Status> {
     let mut client = shared.client(peer)?;
-    let (batches, stream) = mpsc::channel(BATCHES_IN_FLIGHT);
+    let (batches, stream) = mpsc::channel(MAX_BATCHES_IN_FLIGHT);
     let call = client.messages(ReceiverStream::new(stream));
     tokio::pin!(call);
-    let mut taken = Vec::new();
+    let mut pending = Vec::new();
     loop {
         tokio::select! {
             ended = &mut call => {
                 return Err(ended.err().unwrap_or_else(|| Status::unavailable("it ended the stream")));
             }
-            count = waiting.recv_many(&mut taken, MESSAGES_WAITING) => {
+            count = receiver.recv_many(&mut pending, MAX_QUEUED_MESSAGES) => {
                 if count == 0 {
                     return Ok(());
                 }
-                let encoded = taken.drain(..).map(|message| {
+                let encoded = pending.drain(..).map(|message| {
                     message
                         .write_to_bytes()
                         .map_err(|error| Status::internal(error.to_string()))
                 });
-                for batch in in_batches(encoded.collect::<Result<Vec<_>, _>>()?) {
+                for batch in into_batches(encoded.collect::<Result<Vec<_>, _>>()?) {
                     tokio::select! {
                         sent = batches.send(batch) => {
                             sent.map_err(|_| Status::unavailable("the stream is gone"))?;
@@ -243,13 +243,13 @@ async fn one_stream(
 
 /// Messages in their order, in batches that the receiver takes. To a peer that is far behind raft has up to 256 appends
 /// of a megabyte under way; as one batch they would break the stream, and each new one again.
-fn in_batches(messages: Vec<Vec<u8>>) -> Vec<MessageBatch> {
+fn into_batches(messages: Vec<Vec<u8>>) -> Vec<MessageBatch> {
     let mut batches: Vec<MessageBatch> = Vec::new();
     let mut bytes = 0;
     for message in messages {
         bytes += message.len();
         match batches.last_mut() {
-            Some(batch) if bytes <= BATCH_BYTES => batch.messages.push(message),
+            Some(batch) if bytes <= MAX_BATCH_BYTES => batch.messages.push(message),
             _ => {
                 bytes = message.len();
                 batches.push(MessageBatch {
@@ -275,11 +275,11 @@ async fn send_snapshot(shared: Arc<Shared>, message: Message) {
                 "a snapshot did not arrive"
             );
             // Raft offers it again at once.
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
     if let Some(driver) = shared.driver.get() {
-        driver.snapshot_sent(peer, sent.is_ok());
+        driver.report_snapshot(peer, sent.is_ok());
     }
 }
 
@@ -288,13 +288,13 @@ async fn stream_snapshot(shared: &Shared, message: Message) -> Result<(), Status
     let index = message.get_snapshot().get_metadata().index;
     let mut file = open_snapshot(&shared.directory, index)
         .map_err(|error| Status::not_found(error.to_string()))?;
-    let announcement = message
+    let header = message
         .write_to_bytes()
         .map_err(|error| Status::internal(error.to_string()))?;
-    let (chunks, stream) = mpsc::channel(BATCHES_IN_FLIGHT);
+    let (chunks, stream) = mpsc::channel(MAX_BATCHES_IN_FLIGHT);
     // Reading a file waits for the disk; the channel keeps it at the receiver's pace.
     let reading = tokio::task::spawn_blocking(move || -> std::io::Result<()> {
-        let mut message = announcement;
+        let mut message = header;
         loop {
             let mut content = vec![0; SNAPSHOT_CHUNK_BYTES];
             let length = file.read(&mut content)?;
@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn however_much_waits_for_a_peer_it_takes_each_batch_and_misses_nothing() {
+    fn batches_respect_size_limit_and_preserve_all_messages() {
         const MIB: usize = 1024 * 1024;
         let largest_entry = 5 * MIB;
         for sizes in [
@@ -336,11 +336,11 @@ mod tests {
                 .zip(&sizes)
                 .map(|(number, size)| vec![number as u8; *size])
                 .collect();
-            let batches = in_batches(messages.clone());
+            let batches = into_batches(messages.clone());
             for batch in &batches {
                 // Each has a tag and a length in front.
                 let bytes: usize = batch.messages.iter().map(|one| one.len() + 6).sum();
-                assert!(bytes <= LARGEST_MESSAGE_BYTES);
+                assert!(bytes <= MAX_MESSAGE_BYTES);
             }
             assert!(batches.len() <= sizes.iter().sum::<usize>() / MIB + 1);
             let sent: Vec<Vec<u8>> = batches

@@ -10,4 +10,4 @@ pub mod protocol;
 mod service;
 
 pub use client::Peers;
-pub use service::PeerMessages;
+pub use service::PeerServer;

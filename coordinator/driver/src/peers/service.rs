@@ -1,13 +1,13 @@
 //! From the other coordinators: what they say goes to the driver, once it is known who speaks.
 
 use super::inventory;
-use super::protocol::{BLOB_SIZE_HEADER, LARGEST_MESSAGE_BYTES};
+use super::protocol::{BLOB_SIZE_HEADER, MAX_MESSAGE_BYTES};
 use crate::DriverHandle;
 use crate::caller::Caller;
-use crate::storage::{Disk, Incoming, Received, StoreError};
+use crate::storage::{Disk, IncomingSnapshot, ReceivedSnapshot, StoreError};
 use axum::extract::ConnectInfo;
 use bytes::Bytes;
-use coordinator_core::cluster::Holder;
+use coordinator_core::cluster::CredentialHolder;
 use coordinator_tracking::{BlobError, BlobStore};
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -25,17 +25,17 @@ use std::time::{Duration, Instant};
 use tonic::{Request, Response, Status, Streaming};
 
 /// A coordinator that was removed is not listened to for longer than this.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const AUTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The service.
-pub struct PeerMessages {
+pub struct PeerServer {
     driver: DriverHandle,
     blobs: BlobStore,
     directory: PathBuf,
     disk: Arc<dyn Disk>,
 }
 
-impl PeerMessages {
+impl PeerServer {
     /// For the driver of this folder, and the blobs that lie here.
     pub fn service(
         driver: DriverHandle,
@@ -49,7 +49,7 @@ impl PeerMessages {
             directory,
             disk,
         })
-        .max_decoding_message_size(LARGEST_MESSAGE_BYTES)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Who speaks: a coordinator, and the id of its credential.
@@ -65,20 +65,20 @@ impl PeerMessages {
                 "only a coordinator's certificate opens this",
             ));
         };
-        self.check(*id, credential)?;
+        self.check_membership(*id, credential)?;
         Ok((*id, credential.clone()))
     }
 
     /// Whether it still belongs to the cluster.
-    fn check(&self, id: u64, credential: &str) -> Result<(), Status> {
-        let holder = Holder::Coordinator { id };
-        let known = self.driver.read(|state| {
+    fn check_membership(&self, id: u64, credential: &str) -> Result<(), Status> {
+        let holder = CredentialHolder::Coordinator { id };
+        let is_member = self.driver.read(|state| {
             let cluster = state.cluster();
             // Whoever has just joined has no state yet, and only the leader speaks to it: its
             // certificate is of the authority that it was told of.
-            cluster.coordinators.is_empty() || cluster.knows(credential, &holder)
+            cluster.coordinators.is_empty() || cluster.is_credential_of(credential, &holder)
         });
-        if !known {
+        if !is_member {
             return Err(Status::permission_denied(format!(
                 "coordinator {id} does not belong to the cluster any more"
             )));
@@ -99,7 +99,7 @@ fn parse(bytes: &[u8], from: u64) -> Result<Box<Message>, Status> {
     Ok(Box::new(message))
 }
 
-fn stopping(error: impl ToString) -> Status {
+fn unavailable(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
 }
 
@@ -114,7 +114,7 @@ fn blob_status(error: &BlobError) -> Status {
 }
 
 #[tonic::async_trait]
-impl PeerService for PeerMessages {
+impl PeerService for PeerServer {
     type GetBlobStream = BoxStream<'static, Result<BlobPart, Status>>;
     type ListBlobsStream = BoxStream<'static, Result<BlobList, Status>>;
 
@@ -180,14 +180,16 @@ impl PeerService for PeerMessages {
     ) -> Result<Response<MessagesEnded>, Status> {
         let (from, credential) = self.authenticate(&request)?;
         let mut batches = request.into_inner();
-        let mut checked = Instant::now();
+        let mut checked_at = Instant::now();
         while let Some(batch) = batches.message().await? {
-            if checked.elapsed() > CHECK_EVERY {
-                self.check(from, &credential)?;
-                checked = Instant::now();
+            if checked_at.elapsed() > AUTH_CHECK_INTERVAL {
+                self.check_membership(from, &credential)?;
+                checked_at = Instant::now();
             }
             for bytes in &batch.messages {
-                self.driver.step(*parse(bytes, from)?).map_err(stopping)?;
+                self.driver
+                    .step(*parse(bytes, from)?)
+                    .map_err(unavailable)?;
             }
         }
         Ok(Response::new(MessagesEnded {}))
@@ -210,13 +212,14 @@ impl PeerService for PeerMessages {
         let (directory, disk) = (self.directory.clone(), Arc::clone(&self.disk));
         // The disk sets the pace: the sender is not read while a chunk is written.
         let (to_disk, mut contents) = tokio::sync::mpsc::channel::<Vec<u8>>(4);
-        let writing = tokio::task::spawn_blocking(move || -> Result<Received, StoreError> {
-            let mut incoming = Incoming::begin(&directory, disk)?;
-            while let Some(content) = contents.blocking_recv() {
-                incoming.write(&content)?;
-            }
-            incoming.finish()
-        });
+        let writing =
+            tokio::task::spawn_blocking(move || -> Result<ReceivedSnapshot, StoreError> {
+                let mut incoming = IncomingSnapshot::create(&directory, disk)?;
+                while let Some(content) = contents.blocking_recv() {
+                    incoming.write(&content)?;
+                }
+                incoming.finish()
+            });
         let mut content = first.content;
         loop {
             if to_disk.send(content).await.is_err() {
@@ -230,9 +233,11 @@ impl PeerService for PeerMessages {
         drop(to_disk);
         let received = writing
             .await
-            .map_err(stopping)?
+            .map_err(unavailable)?
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        self.driver.receive(message, received).map_err(stopping)?;
+        self.driver
+            .receive_snapshot(message, received)
+            .map_err(unavailable)?;
         Ok(Response::new(SnapshotReceived {}))
     }
 }

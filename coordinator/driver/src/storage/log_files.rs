@@ -21,13 +21,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 const MARK_NAME_BYTES: usize = 40;
-const MARK_SUM_BYTES: usize = 8;
-const MARK_BYTES: usize = MARK_NAME_BYTES + 8 + MARK_SUM_BYTES;
+const CHECKSUM_BYTES: usize = 8;
+const MARK_BYTES: usize = MARK_NAME_BYTES + 8 + CHECKSUM_BYTES;
 /// Zeros written ahead at a time.
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
 /// How far the append log and the rewrite log surely reach on disk.
-pub(super) struct SyncedMark {
+pub(super) struct SyncMarker {
     file: File,
     marks: Mutex<[Option<(String, u64)>; 2]>,
 }
@@ -36,7 +36,7 @@ fn queue_of(name: &str) -> usize {
     usize::from(name.ends_with(".rewrite"))
 }
 
-impl SyncedMark {
+impl SyncMarker {
     /// Reads the marks, and checks that what they promise is there.
     pub(super) fn open(path: &Path, log_folder: &Path) -> std::result::Result<Self, String> {
         let file = OpenOptions::new()
@@ -53,8 +53,8 @@ impl SyncedMark {
             if file.read_exact_at(&mut bytes, offset).is_err() {
                 continue;
             }
-            let (body, sum) = bytes.split_at(MARK_BYTES - MARK_SUM_BYTES);
-            if blake3::hash(body).as_bytes()[..MARK_SUM_BYTES] != *sum {
+            let (body, checksum) = bytes.split_at(MARK_BYTES - CHECKSUM_BYTES);
+            if blake3::hash(body).as_bytes()[..CHECKSUM_BYTES] != *checksum {
                 if bytes != [0; MARK_BYTES] {
                     tracing::warn!(path = %path.display(), "the mark of the synced log is torn, going on without it");
                 }
@@ -86,7 +86,7 @@ impl SyncedMark {
         })
     }
 
-    fn of(&self, name: &str) -> Option<u64> {
+    fn synced_length(&self, name: &str) -> Option<u64> {
         let marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
         marks[queue_of(name)]
             .as_ref()
@@ -103,8 +103,9 @@ impl SyncedMark {
         }
         bytes[..name_bytes.len()].copy_from_slice(name_bytes);
         bytes[MARK_NAME_BYTES..MARK_NAME_BYTES + 8].copy_from_slice(&length.to_le_bytes());
-        let sum = blake3::hash(&bytes[..MARK_BYTES - MARK_SUM_BYTES]);
-        bytes[MARK_BYTES - MARK_SUM_BYTES..].copy_from_slice(&sum.as_bytes()[..MARK_SUM_BYTES]);
+        let checksum = blake3::hash(&bytes[..MARK_BYTES - CHECKSUM_BYTES]);
+        bytes[MARK_BYTES - CHECKSUM_BYTES..]
+            .copy_from_slice(&checksum.as_bytes()[..CHECKSUM_BYTES]);
         let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
         // A mark that cannot be written leaves an older, lower one: weaker, never wrong.
         if self
@@ -119,7 +120,7 @@ impl SyncedMark {
 
 struct Shared {
     disk: Arc<dyn Disk>,
-    mark: SyncedMark,
+    mark: SyncMarker,
     recovering: AtomicBool,
 }
 
@@ -129,7 +130,7 @@ pub(super) struct LogFiles {
 }
 
 impl LogFiles {
-    pub(super) fn new(disk: Arc<dyn Disk>, mark: SyncedMark) -> Self {
+    pub(super) fn new(disk: Arc<dyn Disk>, mark: SyncMarker) -> Self {
         Self {
             shared: Arc::new(Shared {
                 disk,
@@ -140,7 +141,7 @@ impl LogFiles {
     }
 
     /// From here on truncation is the library's own tidying, not recovery.
-    pub(super) fn recovered(&self) {
+    pub(super) fn finish_recovery(&self) {
         self.shared.recovering.store(false, Ordering::Release);
     }
 
@@ -202,7 +203,7 @@ impl FileSystem for LogFiles {
         Ok(Cursor {
             file: handle,
             position: 0,
-            refused: false,
+            allocation_failed: false,
         })
     }
 
@@ -210,7 +211,7 @@ impl FileSystem for LogFiles {
         Ok(Cursor {
             file: handle,
             position: 0,
-            refused: false,
+            allocation_failed: false,
         })
     }
 }
@@ -227,7 +228,7 @@ impl Handle for LogFile {
     fn truncate(&self, offset: usize) -> Result<()> {
         let offset = offset as u64;
         if self.shared.recovering.load(Ordering::Acquire)
-            && let Some(synced) = self.shared.mark.of(&self.name)
+            && let Some(synced) = self.shared.mark.synced_length(&self.name)
             && offset < synced
         {
             return Err(Error::new(
@@ -270,7 +271,7 @@ impl Handle for LogFile {
 pub(super) struct Cursor {
     file: Arc<LogFile>,
     position: u64,
-    refused: bool,
+    allocation_failed: bool,
 }
 
 impl Read for Cursor {
@@ -283,7 +284,7 @@ impl Read for Cursor {
 
 impl Write for Cursor {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
-        if std::mem::take(&mut self.refused) {
+        if std::mem::take(&mut self.allocation_failed) {
             return Err(Error::new(
                 ErrorKind::StorageFull,
                 "no space could be allocated for the raft log",
@@ -329,15 +330,15 @@ impl WriteExt for Cursor {
         // Zeros rather than fallocate: a write into unwritten extents makes each fdatasync commit the
         // file system's journal too.
         let mut position = offset as u64;
-        let mut left = size;
-        while left > 0 {
-            let count = left.min(ZEROS.len());
+        let mut remaining = size;
+        while remaining > 0 {
+            let count = remaining.min(ZEROS.len());
             if let Err(error) = self.file.file.write_all_at(&ZEROS[..count], position) {
-                self.refused = true;
+                self.allocation_failed = true;
                 return Err(error);
             }
             position += count as u64;
-            left -= count;
+            remaining -= count;
         }
         Ok(())
     }

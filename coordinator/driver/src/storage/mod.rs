@@ -14,12 +14,14 @@ mod transfer;
 
 pub use disk::{Disk, RealDisk};
 pub use error::StoreError;
-pub use replay::Past;
-pub use transfer::{Incoming, Received, open_snapshot};
+pub use replay::PastState;
+pub use transfer::{IncomingSnapshot, ReceivedSnapshot, open_snapshot};
 
 use coordinator_core::state::State;
-use coordinator_replica::{Effects, Restored, bootstrap_metadata, decode_entry, joining_metadata};
-use log_files::{LogFiles, SyncedMark};
+use coordinator_replica::{
+    Effects, RestoredState, bootstrap_metadata, decode_entry, joining_metadata,
+};
+use log_files::{LogFiles, SyncMarker};
 use raft::eraftpb::{Entry as RaftEntry, EntryType, HardState, SnapshotMetadata};
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 use std::path::{Path, PathBuf};
@@ -45,11 +47,11 @@ impl MessageExt for RaftEntries {
 
 /// How a member begins whose folder is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Beginning {
+pub enum StartMode {
     /// As the first of its group.
-    Alone,
+    Bootstrap,
     /// As one more: it knows nothing until the leader sends a snapshot.
-    Joining,
+    Join,
 }
 
 /// Reads a snapshot's file, wherever it lies.
@@ -74,10 +76,10 @@ pub fn save_first_snapshot(
 ) -> Result<(), StoreError> {
     let folder = directory.join("snapshots");
     std::fs::create_dir_all(&folder).map_err(|error| StoreError::io(&folder, error))?;
-    let mut alone = bootstrap_metadata(&[voter]);
-    (alone.index, alone.term) = (metadata.index, metadata.term);
+    let mut initial = bootstrap_metadata(&[voter]);
+    (initial.index, initial.term) = (metadata.index, metadata.term);
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    snapshots::save(&folder, &alone, state, &disk)?;
+    snapshots::save(&folder, &initial, state, &disk)?;
     Ok(())
 }
 
@@ -97,9 +99,9 @@ impl Store {
     pub fn open(
         directory: &Path,
         member: u64,
-        beginning: Beginning,
+        mode: StartMode,
         disk: Arc<dyn Disk>,
-    ) -> Result<(Self, Restored), StoreError> {
+    ) -> Result<(Self, RestoredState), StoreError> {
         let log_folder = directory.join("log");
         let snapshot_folder = directory.join("snapshots");
         for folder in [&log_folder, &snapshot_folder] {
@@ -110,20 +112,20 @@ impl Store {
             reason,
         };
         if snapshots::newest(&snapshot_folder)?.is_none() {
-            let holds_log = std::fs::read_dir(&log_folder)
+            let has_log = std::fs::read_dir(&log_folder)
                 .map_err(|error| StoreError::io(&log_folder, error))?
                 .flatten()
                 .any(|entry| entry.file_name() != "LOCK");
-            if holds_log {
+            if has_log {
                 return Err(damaged(
                     "there is a log but no snapshot to begin from".to_owned(),
                 ));
             }
             snapshots::save(
                 &snapshot_folder,
-                &match beginning {
-                    Beginning::Alone => bootstrap_metadata(&[member]),
-                    Beginning::Joining => joining_metadata(),
+                &match mode {
+                    StartMode::Bootstrap => bootstrap_metadata(&[member]),
+                    StartMode::Join => joining_metadata(),
                 },
                 &State::default(),
                 &disk,
@@ -142,12 +144,12 @@ impl Store {
         }
         let last_snapshot_bytes = std::fs::metadata(&path).map_or(0, |metadata| metadata.len());
 
-        let mark = SyncedMark::open(&directory.join("synced"), &log_folder).map_err(damaged)?;
+        let mark = SyncMarker::open(&directory.join("synced"), &log_folder).map_err(damaged)?;
         let log_files = Arc::new(LogFiles::new(Arc::clone(&disk), mark));
         let engine =
             Engine::open_with_file_system(engine_config(&log_folder), Arc::clone(&log_files))
                 .map_err(|error| damaged(error.to_string()))?;
-        log_files.recovered();
+        log_files.finish_recovery();
         let store = Self {
             directory: directory.to_owned(),
             engine: Arc::new(engine),
@@ -188,7 +190,7 @@ impl Store {
         snapshots::remove_received(&snapshot_folder)?;
         Ok((
             store,
-            Restored {
+            RestoredState {
                 hard_state,
                 snapshot,
                 state,
@@ -203,7 +205,7 @@ impl Store {
         end: u64,
         entries: &mut Vec<RaftEntry>,
     ) -> Result<(), StoreError> {
-        fetch(&self.engine, &self.directory, begin, end, entries)
+        fetch_entries(&self.engine, &self.directory, begin, end, entries)
     }
 
     /// Makes effects durable: at most one fdatasync for however many entries. After
@@ -251,7 +253,7 @@ impl Store {
     }
 
     /// Keeps the file of a snapshot until [`Store::persist`] puts it in place.
-    pub fn keep_received(&mut self, path: PathBuf) {
+    pub fn stage_snapshot(&mut self, path: PathBuf) {
         self.received = Some(path);
     }
 
@@ -270,7 +272,7 @@ impl Store {
     }
 
     /// Takes note of a finished snapshot, for [`Store::last_snapshot_bytes`].
-    pub fn note_snapshot(&mut self, bytes: u64) {
+    pub fn record_snapshot(&mut self, bytes: u64) {
         self.last_snapshot_bytes = bytes;
     }
 
@@ -294,7 +296,7 @@ pub struct Snapshotter {
 impl Snapshotter {
     /// Saves a snapshot as of `metadata`, drops older ones, and lets the log go up to `compact_to`.
     /// Answers its size.
-    pub fn make(&self, metadata: &SnapshotMetadata, compact_to: u64) -> Result<u64, StoreError> {
+    pub fn create(&self, metadata: &SnapshotMetadata, compact_to: u64) -> Result<u64, StoreError> {
         let folder = self.directory.join("snapshots");
         let Some((from, path)) = snapshots::newest(&folder)? else {
             return Err(StoreError::Damaged {
@@ -312,7 +314,7 @@ impl Snapshotter {
         while next <= metadata.index {
             let end = (next + REPLAY_CHUNK_ENTRIES).min(metadata.index + 1);
             entries.clear();
-            fetch(&self.engine, &self.directory, next, end, &mut entries)?;
+            fetch_entries(&self.engine, &self.directory, next, end, &mut entries)?;
             for entry in &entries {
                 if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
                     let command =
@@ -350,7 +352,7 @@ fn log_error(directory: &Path, error: raft_engine::Error) -> StoreError {
     }
 }
 
-fn fetch(
+fn fetch_entries(
     engine: &Engine<LogFiles>,
     directory: &Path,
     begin: u64,

@@ -12,11 +12,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-const SUM_BYTES: u64 = 32;
+const CHECKSUM_BYTES: u64 = 32;
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Freed while the log waits: some milliseconds.
-const FREED_AT_ONCE_BYTES: u64 = 4 * 1024 * 1024;
+const TRUNCATE_STEP_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The snapshot with the highest index.
 pub(super) fn newest(folder: &Path) -> Result<Option<(u64, PathBuf)>, StoreError> {
@@ -50,7 +50,7 @@ pub(super) fn remove_received(folder: &Path) -> Result<(), StoreError> {
 pub(super) fn remove_older(folder: &Path, index: u64) -> Result<(), StoreError> {
     for (older, path) in list(folder)? {
         if older < index {
-            remove_gently(&path).map_err(|error| StoreError::io(&path, error))?;
+            remove_in_steps(&path).map_err(|error| StoreError::io(&path, error))?;
         }
     }
     remove_with_extension(folder, "new")
@@ -58,12 +58,12 @@ pub(super) fn remove_older(folder: &Path, index: u64) -> Result<(), StoreError> 
 
 /// Taken away piece by piece: a file system frees a gigabyte in half a second, in which no other file can
 /// be synced, the log's among them.
-fn remove_gently(path: &Path) -> std::io::Result<()> {
+fn remove_in_steps(path: &Path) -> std::io::Result<()> {
     let file = File::options().write(true).open(path)?;
     // Whoever reads it still has a lock, and reads on when only its name is gone.
     if file.try_lock().is_ok() {
         let mut length = file.metadata()?.len();
-        while let Some(shorter) = length.checked_sub(FREED_AT_ONCE_BYTES) {
+        while let Some(shorter) = length.checked_sub(TRUNCATE_STEP_BYTES) {
             file.set_len(shorter)?;
             length = shorter;
         }
@@ -90,15 +90,15 @@ fn remove_with_extension(folder: &Path, extension: &str) -> Result<(), StoreErro
 
 /// Written back before more is written. The log's own fdatasync waits for whatever of the file system
 /// is on its way to the disk, so a large file must never be.
-const WRITTEN_BACK_BYTES: usize = 4 * 1024 * 1024;
+const MAX_UNSYNCED_BYTES: usize = 4 * 1024 * 1024;
 
 /// A large file that leaves the disk to others while it is written.
-pub(super) struct Gentle {
+pub(super) struct SyncingWriter {
     file: File,
     unsynced_bytes: usize,
 }
 
-impl Gentle {
+impl SyncingWriter {
     pub(super) fn new(file: File) -> Self {
         Self {
             file,
@@ -111,11 +111,11 @@ impl Gentle {
     }
 }
 
-impl Write for Gentle {
+impl Write for SyncingWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         let count = self.file.write(bytes)?;
         self.unsynced_bytes += count;
-        if self.unsynced_bytes >= WRITTEN_BACK_BYTES {
+        if self.unsynced_bytes >= MAX_UNSYNCED_BYTES {
             self.unsynced_bytes = 0;
             self.file.sync_data()?;
         }
@@ -127,13 +127,13 @@ impl Write for Gentle {
     }
 }
 
-struct Hashed {
-    inner: Gentle,
+struct HashingWriter {
+    inner: SyncingWriter,
     hasher: blake3::Hasher,
     disk: Arc<dyn Disk>,
 }
 
-impl Write for Hashed {
+impl Write for HashingWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.disk.before_write(bytes.len())?;
         let count = self.inner.write(bytes)?;
@@ -178,33 +178,33 @@ fn save_with(
     write: impl FnOnce(&mut dyn Write) -> Result<(), CodecError>,
 ) -> Result<u64, StoreError> {
     let path = path_of(folder, index);
-    let beside = folder.join(format!("{index:020}.new"));
+    let temp_path = folder.join(format!("{index:020}.new"));
     let result = (|| {
-        let io = |error| StoreError::io(&beside, error);
-        let file = File::create(&beside).map_err(io)?;
-        let hashed = Hashed {
-            inner: Gentle::new(file),
+        let io = |error| StoreError::io(&temp_path, error);
+        let file = File::create(&temp_path).map_err(io)?;
+        let hashed = HashingWriter {
+            inner: SyncingWriter::new(file),
             hasher: blake3::Hasher::new(),
             disk: Arc::clone(disk),
         };
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, hashed);
         write(&mut writer).map_err(|source| match source {
-            CodecError::Io(error) => StoreError::io(&beside, error),
+            CodecError::Io(error) => StoreError::io(&temp_path, error),
             source => StoreError::Codec {
-                path: beside.display().to_string(),
+                path: temp_path.display().to_string(),
                 source,
             },
         })?;
         let mut hashed = writer
             .into_inner()
             .map_err(|error| io(error.into_error()))?;
-        let sum = hashed.hasher.finalize();
-        hashed.inner.write_all(sum.as_bytes()).map_err(io)?;
+        let checksum = hashed.hasher.finalize();
+        hashed.inner.write_all(checksum.as_bytes()).map_err(io)?;
         disk.before_sync()
             .and_then(|()| hashed.inner.file().sync_all())
             .map_err(io)?;
         let bytes = hashed.inner.file().metadata().map_err(io)?.len();
-        std::fs::rename(&beside, &path).map_err(io)?;
+        std::fs::rename(&temp_path, &path).map_err(io)?;
         File::open(folder)
             .and_then(|folder| folder.sync_all())
             .map_err(io)?;
@@ -212,7 +212,7 @@ fn save_with(
     })();
     if result.is_err() {
         // Best effort: the next start removes it otherwise.
-        let _ = std::fs::remove_file(&beside);
+        let _ = std::fs::remove_file(&temp_path);
     }
     result
 }
@@ -237,14 +237,14 @@ pub(super) fn load(path: &Path) -> Result<(SnapshotMetadata, State), StoreError>
     };
     let length = std::fs::metadata(path).map_err(io)?.len();
     let body = length
-        .checked_sub(SUM_BYTES)
+        .checked_sub(CHECKSUM_BYTES)
         .ok_or_else(|| damaged("the snapshot is cut short"))?;
     let mut file = open(path).map_err(io)?;
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader((&mut file).take(body)).map_err(io)?;
-    let mut sum = [0; SUM_BYTES as usize];
-    file.read_exact(&mut sum).map_err(io)?;
-    if hasher.finalize() != sum {
+    let mut checksum = [0; CHECKSUM_BYTES as usize];
+    file.read_exact(&mut checksum).map_err(io)?;
+    if hasher.finalize() != checksum {
         return Err(damaged("the snapshot's checksum does not match its bytes"));
     }
     file.rewind().map_err(io)?;
@@ -260,9 +260,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_reads_a_snapshot_reads_it_whole_though_a_newer_one_took_its_place() {
+    fn open_snapshot_stays_readable_after_removal() {
         let folder = tempfile::tempdir().unwrap();
-        let content = vec![7; 2 * FREED_AT_ONCE_BYTES as usize + 1];
+        let content = vec![7; 2 * TRUNCATE_STEP_BYTES as usize + 1];
         for index in [1, 2] {
             std::fs::write(path_of(folder.path(), index), &content).unwrap();
         }

@@ -1,7 +1,7 @@
 //! A snapshot on its way from the leader's file to this member's: the same bytes, in chunks, checked
 //! before raft hears of it.
 
-use super::snapshots::Gentle;
+use super::snapshots::SyncingWriter;
 use super::{Disk, StoreError, snapshots};
 use coordinator_core::state::State;
 use std::fs::File;
@@ -11,35 +11,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A snapshot of which a part is here.
-pub struct Incoming {
+pub struct IncomingSnapshot {
     path: PathBuf,
-    file: Gentle,
+    file: SyncingWriter,
     disk: Arc<dyn Disk>,
 }
 
 /// A whole one, durable, and the state that it holds.
-pub struct Received {
+pub struct ReceivedSnapshot {
     /// The state.
     pub state: Box<State>,
     /// Its file, until the store puts it in place.
     pub path: PathBuf,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// Begins beside the snapshots of a member's folder.
     ///
     /// # Errors
     ///
     /// What the disk says.
-    pub fn begin(directory: &Path, disk: Arc<dyn Disk>) -> Result<Self, StoreError> {
+    pub fn create(directory: &Path, disk: Arc<dyn Disk>) -> Result<Self, StoreError> {
         // One that was taken and is not in place yet must not be written over.
-        static RECEIVED: AtomicU64 = AtomicU64::new(0);
-        let number = RECEIVED.fetch_add(1, Ordering::Relaxed);
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let path = directory
             .join("snapshots")
             .join(format!("received-{number}.part"));
         let file = File::create(&path).map_err(|error| StoreError::io(&path, error))?;
-        let file = Gentle::new(file);
+        let file = SyncingWriter::new(file);
         Ok(Self { path, file, disk })
     }
 
@@ -60,7 +60,7 @@ impl Incoming {
     /// # Errors
     ///
     /// What the disk says, or that the bytes are not those that the leader wrote.
-    pub fn finish(self) -> Result<Received, StoreError> {
+    pub fn finish(self) -> Result<ReceivedSnapshot, StoreError> {
         self.disk
             .before_sync()
             .and_then(|()| self.file.file().sync_all())
@@ -69,7 +69,7 @@ impl Incoming {
             // Broken off, or not what was sent; the leader sends it again.
             let _ = std::fs::remove_file(&self.path);
         })?;
-        Ok(Received {
+        Ok(ReceivedSnapshot {
             state: Box::new(state),
             path: self.path,
         })

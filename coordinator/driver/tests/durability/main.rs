@@ -6,7 +6,7 @@ use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
 use coordinator_driver::storage::StoreError;
 use coordinator_driver::{DriverConfig, DriverHandle, DriverThread, ProposeError, start};
-use platform_e2e::{Answer, Load};
+use platform_e2e::{Load, WriteOutcome};
 use platform_spec::TenantName;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -27,7 +27,7 @@ fn open(folder: &Path) -> (DriverHandle, DriverThread) {
     start(DriverConfig::new(folder)).expect("starts")
 }
 
-fn has(handle: &DriverHandle, name: &str) -> bool {
+fn has_tenant(handle: &DriverHandle, name: &str) -> bool {
     handle.read(|state| state.tenants().contains_key(name))
 }
 
@@ -45,47 +45,47 @@ async fn propose(handle: &DriverHandle, name: &str) -> u64 {
 }
 
 /// Creates tenants without end while `fault` breaks the store: `t3-17` is the 17th of the fourth proposer.
-async fn creating(handle: &DriverHandle, fault: impl AsyncFnOnce(&Load)) -> Load {
+async fn run_load(handle: &DriverHandle, fault: impl AsyncFnOnce(&Load)) -> Load {
     let create = async |proposer, number| {
         let name = format!("t{proposer}-{number}");
         let proposed = handle.propose("user:ana", Some(name.clone()), create(&name));
         match proposed.await {
             Ok(applied) => match &applied.events[0] {
-                Event::Rejected { refusal } => Answer::Failed(refusal.message.clone()),
-                _ => Answer::Kept(number),
+                Event::Rejected { refusal } => WriteOutcome::Failed(refusal.message.clone()),
+                _ => WriteOutcome::Acknowledged(number),
             },
-            Err(ProposeError::DiskFull { .. }) => Answer::Refused,
-            Err(error) => Answer::Failed(error.to_string()),
+            Err(ProposeError::DiskFull { .. }) => WriteOutcome::Rejected,
+            Err(error) => WriteOutcome::Failed(error.to_string()),
         }
     };
     Load::during(8, create, fault).await
 }
 
 /// Compares what was acknowledged to each proposer with a state.
-fn is_all_in(kept: &[u64], handle: &DriverHandle) {
-    for (proposer, kept) in kept.iter().enumerate() {
-        for number in 1..=*kept {
+fn assert_all_applied(acked: &[u64], handle: &DriverHandle) {
+    for (proposer, acked) in acked.iter().enumerate() {
+        for number in 1..=*acked {
             let name = format!("t{proposer}-{number}");
-            assert!(has(handle, &name), "{name} was acknowledged");
+            assert!(has_tenant(handle, &name), "{name} was acknowledged");
         }
     }
 }
 
 /// What `kill -9` leaves: the files as they are, with nothing closed. A kill is one moment and a copy is
 /// not, so it is made again when a snapshot under way has written something meanwhile.
-fn killed(folder: &Path) -> tempfile::TempDir {
+fn crash_copy(folder: &Path) -> tempfile::TempDir {
     loop {
-        let before = written(folder);
+        let before = file_stats(folder);
         let copy = tempfile::tempdir().expect("a folder");
         copy_folder(folder, copy.path());
-        if written(folder) == before {
+        if file_stats(folder) == before {
             return copy;
         }
     }
 }
 
 /// Every file below a folder, with its length and when it was written last.
-fn written(folder: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
+fn file_stats(folder: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(folder).expect("readable").flatten() {
         // One that has gone since is told by its absence.
@@ -93,7 +93,7 @@ fn written(folder: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
             continue;
         };
         if metadata.is_dir() {
-            files.extend(written(&entry.path()));
+            files.extend(file_stats(&entry.path()));
         } else {
             let modified = metadata.modified().expect("a file system with times");
             files.insert(entry.path(), (metadata.len(), modified));
@@ -141,7 +141,7 @@ fn written_end(bytes: &[u8]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_acknowledged_command_of_many_proposers_survives_kill_9_with_the_same_state() {
+async fn concurrent_acknowledged_commands_survive_kill_9() {
     let folder = tempfile::tempdir().expect("a folder");
     let (handle, _thread) = open(folder.path());
     let mut proposers = Vec::new();
@@ -157,31 +157,31 @@ async fn every_acknowledged_command_of_many_proposers_survives_kill_9_with_the_s
         proposer.await.expect("finishes");
     }
     let digest = handle.read(|state| state.digest());
-    let copy = killed(folder.path());
-    let (again, _thread_again) = open(copy.path());
+    let copy = crash_copy(folder.path());
+    let (reopened, _new_thread) = open(copy.path());
     for proposer in 0..32 {
         for number in 0..20 {
-            assert!(has(&again, &format!("t{proposer}-{number}")));
+            assert!(has_tenant(&reopened, &format!("t{proposer}-{number}")));
         }
     }
-    assert_eq!(again.read(|state| state.digest()), digest);
-    propose(&again, "after").await;
+    assert_eq!(reopened.read(|state| state.digest()), digest);
+    propose(&reopened, "after").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_at_any_moment_under_load_nothing_acknowledged_is_missing() {
+async fn crash_under_load_loses_no_acknowledged_commands() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut config = DriverConfig::new(folder.path());
     config.snapshot_after_entries = 50;
     config.keep_entries = 10;
     let (handle, _thread) = start(config).expect("starts");
-    let load = creating(&handle, async |load| {
+    let load = run_load(&handle, async |load| {
         for _ in 0..5 {
-            load.is_kept().await;
-            let before = load.kept();
-            if let Some(copy) = killed_amid_writes(folder.path()) {
-                let (again, _thread_again) = open(copy.path());
-                is_all_in(&before, &again);
+            load.wait_for_acks().await;
+            let before = load.acknowledged();
+            if let Some(copy) = crash_copy_under_load(folder.path()) {
+                let (reopened, _new_thread) = open(copy.path());
+                assert_all_applied(&before, &reopened);
             }
         }
     });
@@ -190,8 +190,8 @@ async fn killed_at_any_moment_under_load_nothing_acknowledged_is_missing() {
 
 /// A copy taken file by file is no instant of one disk: only the log alone may be copied while it grows, so the
 /// snapshots are taken along first. `None` where one was made meanwhile.
-fn killed_amid_writes(folder: &Path) -> Option<tempfile::TempDir> {
-    let listed = || {
+fn crash_copy_under_load(folder: &Path) -> Option<tempfile::TempDir> {
+    let list_snapshots = || {
         let mut names: Vec<_> = std::fs::read_dir(folder.join("snapshots"))
             .expect("readable")
             .flatten()
@@ -200,7 +200,7 @@ fn killed_amid_writes(folder: &Path) -> Option<tempfile::TempDir> {
         names.sort();
         names
     };
-    let snapshots = listed();
+    let snapshots = list_snapshots();
     let copy = tempfile::tempdir().expect("a folder");
     std::fs::create_dir(copy.path().join("log")).expect("a folder");
     std::fs::copy(folder.join("synced"), copy.path().join("synced")).expect("copies");
@@ -210,11 +210,11 @@ fn killed_amid_writes(folder: &Path) -> Option<tempfile::TempDir> {
         std::fs::copy(from, copy.path().join("snapshots").join(name)).ok()?;
     }
     copy_folder(&folder.join("log"), &copy.path().join("log"));
-    (listed() == snapshots).then_some(copy)
+    (list_snapshots() == snapshots).then_some(copy)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_and_the_log_behind_it_restore_the_same_state_and_the_log_is_let_go() {
+async fn restores_same_state_from_snapshot_and_log_tail() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut config = DriverConfig::new(folder.path());
     config.snapshot_after_entries = 100;
@@ -237,11 +237,11 @@ async fn a_snapshot_and_the_log_behind_it_restore_the_same_state_and_the_log_is_
         snapshots().expect("a snapshot") > 1,
         "a later one than the founding one"
     );
-    let copy = killed(folder.path());
-    let (again, _thread) = open(copy.path());
-    assert_eq!(again.read(|state| state.digest()), digest);
+    let copy = crash_copy(folder.path());
+    let (reopened, _thread) = open(copy.path());
+    assert_eq!(reopened.read(|state| state.digest()), digest);
     // The same key gives the same answer, from before the snapshot too.
-    let repeated = again
+    let repeated = reopened
         .propose("user:ana", Some("key-t1".to_owned()), create("t1"))
         .await
         .expect("acknowledged");
@@ -253,13 +253,13 @@ async fn a_snapshot_and_the_log_behind_it_restore_the_same_state_and_the_log_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_torn_tail_is_cut_and_a_corrupt_middle_refuses_to_start_with_nothing_destroyed() {
+async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
     let folder = tempfile::tempdir().expect("a folder");
     let (handle, _thread) = open(folder.path());
     for number in 0..20 {
         propose(&handle, &format!("t{number}")).await;
     }
-    let copy = killed(folder.path());
+    let copy = crash_copy(folder.path());
     let file = log_file(copy.path());
     let clean = std::fs::read(&file).expect("readable");
     let end = written_end(&clean);
@@ -269,34 +269,34 @@ async fn a_torn_tail_is_cut_and_a_corrupt_middle_refuses_to_start_with_nothing_d
     let garbage: Vec<u8> = (0..300u32).map(|number| (number * 7 + 13) as u8).collect();
     torn[end..end + garbage.len()].copy_from_slice(&garbage);
     std::fs::write(&file, &torn).expect("writes");
-    let (again, thread) = open(copy.path());
-    assert!(has(&again, "t19"));
-    propose(&again, "later").await;
-    drop((again, thread));
-    let (again, thread) = open(copy.path());
-    assert!(has(&again, "later"));
-    drop((again, thread));
+    let (reopened, thread) = open(copy.path());
+    assert!(has_tenant(&reopened, "t19"));
+    propose(&reopened, "later").await;
+    drop((reopened, thread));
+    let (reopened, thread) = open(copy.path());
+    assert!(has_tenant(&reopened, "later"));
+    drop((reopened, thread));
 
     // One bit gone bad amid acknowledged commands, wherever it is behind the header of the file.
     for position in (96..end).step_by(end / 12) {
-        let copy = killed(folder.path());
+        let copy = crash_copy(folder.path());
         let file = log_file(copy.path());
-        let mut rotten = std::fs::read(&file).expect("readable");
-        rotten[position] ^= 1;
-        std::fs::write(&file, &rotten).expect("writes");
-        let refused = start(DriverConfig::new(copy.path()))
+        let mut corrupt = std::fs::read(&file).expect("readable");
+        corrupt[position] ^= 1;
+        std::fs::write(&file, &corrupt).expect("writes");
+        let error = start(DriverConfig::new(copy.path()))
             .err()
             .unwrap_or_else(|| panic!("bit at {position} unseen"));
-        assert!(matches!(refused, StoreError::Damaged { .. }), "{refused}");
-        let left = std::fs::read(&file).expect("readable");
+        assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
+        let after = std::fs::read(&file).expect("readable");
         assert!(
-            left[..end] == rotten[..end],
+            after[..end] == corrupt[..end],
             "nothing but zeros was cut off"
         );
     }
     // Cut short, or gone.
     for cut in [Some(end / 2), None] {
-        let copy = killed(folder.path());
+        let copy = crash_copy(folder.path());
         let file = log_file(copy.path());
         match cut {
             Some(length) => std::fs::write(&file, &clean[..length]).expect("writes"),
@@ -308,27 +308,27 @@ async fn a_torn_tail_is_cut_and_a_corrupt_middle_refuses_to_start_with_nothing_d
         ));
     }
     // The snapshot has rotted.
-    let copy = killed(folder.path());
+    let copy = crash_copy(folder.path());
     let snapshot = copy
         .path()
         .join("snapshots")
         .join(format!("{:020}.snap", 1));
-    let whole = std::fs::read(&snapshot).expect("readable");
-    let mut rotten = whole.clone();
-    rotten[20] ^= 1;
-    for damaged in [&rotten[..], &whole[..whole.len() - 1], &whole[..9], &[]] {
+    let intact = std::fs::read(&snapshot).expect("readable");
+    let mut corrupt = intact.clone();
+    corrupt[20] ^= 1;
+    for damaged in [&corrupt[..], &intact[..intact.len() - 1], &intact[..9], &[]] {
         std::fs::write(&snapshot, damaged).expect("writes");
-        let refused = start(DriverConfig::new(copy.path())).err();
-        let refused = refused.expect("it is damaged").to_string();
+        let error = start(DriverConfig::new(copy.path())).err();
+        let error = error.expect("it is damaged").to_string();
         assert!(
-            refused.contains(".snap is damaged") && refused.contains("from a backup"),
-            "{refused}"
+            error.contains(".snap is damaged") && error.contains("from a backup"),
+            "{error}"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_jumps_back_takes_no_stamp_back_and_time_goes_on() {
+async fn log_time_stays_monotonic_when_clock_steps_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let clock = Arc::new(AtomicU64::new(5_000_000));
     let steady_clock = Arc::new(AtomicU64::new(0));
@@ -336,7 +336,7 @@ async fn a_clock_that_jumps_back_takes_no_stamp_back_and_time_goes_on() {
         let mut config = DriverConfig::new(folder.path());
         let (clock, steady_clock) = (clock.clone(), steady_clock.clone());
         config.clock = Arc::new(move || clock.load(Ordering::SeqCst));
-        config.steady_clock = Arc::new(move || steady_clock.load(Ordering::SeqCst));
+        config.monotonic_clock = Arc::new(move || steady_clock.load(Ordering::SeqCst));
         config
     };
     let (handle, thread) = start(config()).expect("starts");
@@ -355,20 +355,20 @@ async fn a_clock_that_jumps_back_takes_no_stamp_back_and_time_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subscribers_hear_each_index_once_in_order_and_a_slow_one_is_told_that_it_lags() {
+async fn subscribers_receive_in_order_and_slow_ones_get_lagged() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut config = DriverConfig::new(folder.path());
     config.event_buffer = 64;
     let (handle, _thread) = start(config).expect("starts");
-    let mut prompt = handle.subscribe();
+    let mut fast = handle.subscribe();
     let mut slow = handle.subscribe();
     let mut last = handle.applied_index();
     for number in 0..100 {
         let index = propose(&handle, &format!("t{number}")).await;
-        let heard = prompt.recv().await.expect("in time");
-        assert_eq!(heard.index, index);
-        assert!(heard.index > last);
-        last = heard.index;
+        let applied = fast.recv().await.expect("in time");
+        assert_eq!(applied.index, index);
+        assert!(applied.index > last);
+        last = applied.index;
     }
     assert!(matches!(
         slow.recv().await,
@@ -379,7 +379,7 @@ async fn subscribers_hear_each_index_once_in_order_and_a_slow_one_is_told_that_i
 }
 
 #[test]
-fn a_second_opening_of_the_same_folder_is_refused() {
+fn rejects_opening_same_folder_twice() {
     let folder = tempfile::tempdir().expect("a folder");
     let _first = open(folder.path());
     assert!(start(DriverConfig::new(folder.path())).is_err());

@@ -1,6 +1,6 @@
 //! The numerators and denominators of one period.
 
-use super::facts::{Action, Facts, Noted};
+use super::facts::{Action, ManualEntry, ReportInput};
 use super::period::Period;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -52,10 +52,10 @@ fn count(items: impl Iterator) -> u64 {
 
 impl AdoptionCounts {
     /// Counts one period.
-    pub fn of(facts: &Facts, period: &Period) -> Self {
+    pub fn of(facts: &ReportInput, period: &Period) -> Self {
         let range = period.range();
         let within = |at_us: &u64| range.contains(at_us);
-        let noted = |notes: &[Noted]| -> u64 {
+        let sum_manual = |notes: &[ManualEntry]| -> u64 {
             let notes = notes.iter().filter(|note| within(&note.at_us));
             notes.map(|note| note.count).sum()
         };
@@ -64,11 +64,11 @@ impl AdoptionCounts {
             count(all.filter(|one| one.is_logged == is_logged && within(&one.at_us)))
         };
         let (last_week, recent) = (period.last_week(), period.recent());
-        let active = users(facts, &recent);
+        let active = active_users(facts, &recent);
         let engineers = facts
             .engineers
             .iter()
-            .filter(|one| one.is_there(&last_week));
+            .filter(|one| one.is_listed_in(&last_week));
         let deployed = facts
             .activity
             .iter()
@@ -77,7 +77,7 @@ impl AdoptionCounts {
         let waits = first_deployments(facts, &(range.start.min(recent.start)..range.end));
         let person_weeks = period.weeks().into_iter().map(|week| {
             let week = week.range();
-            users(
+            active_users(
                 facts,
                 &(week.start.max(range.start)..week.end.min(range.end)),
             )
@@ -89,7 +89,7 @@ impl AdoptionCounts {
             active_engineers: count(engineers.filter(|one| active.contains(one.user.as_str()))),
             platform_deployments: count(deployed.filter(|one| within(&one.at_us))),
             outside_deployments: count(services.clone().filter(|one| within(&one.start))),
-            noted_deployments: noted(&facts.noted_deployments),
+            noted_deployments: sum_manual(&facts.manual_deployments),
             outside_services: count(
                 services.filter(|one| one.start < range.end && one.end > range.start),
             ),
@@ -99,9 +99,9 @@ impl AdoptionCounts {
             logged_experiments: experiments(true),
             unlogged_runs: experiments(false),
             outside_experiments: outside_experiments(facts, &range),
-            noted_experiments: noted(&facts.noted_experiments),
+            noted_experiments: sum_manual(&facts.manual_experiments),
             help_requests: count(facts.help_us.iter().filter(|at_us| within(at_us))),
-            noted_help_requests: noted(&facts.noted_help),
+            noted_help_requests: sum_manual(&facts.manual_help),
             active_person_weeks: person_weeks.sum(),
         }
     }
@@ -124,16 +124,16 @@ impl AdoptionCounts {
 }
 
 /// Who used the platform within a range.
-pub(super) fn users<'a>(facts: &'a Facts, range: &Range<u64>) -> BTreeSet<&'a str> {
+pub(super) fn active_users<'a>(facts: &'a ReportInput, range: &Range<u64>) -> BTreeSet<&'a str> {
     let uses = facts.activity.iter();
     let uses = uses.filter(|one| one.action.is_use() && range.contains(&one.at_us));
     uses.map(|one| one.user.as_str()).collect()
 }
 
 /// Times from first login to first deployment, shortest first. Who deployed without an earlier login has none.
-fn first_deployments(facts: &Facts, range: &Range<u64>) -> Vec<u64> {
-    let logins = facts.first(Action::Login);
-    let deployed = facts.first(Action::Deployed).into_iter();
+fn first_deployments(facts: &ReportInput, range: &Range<u64>) -> Vec<u64> {
+    let logins = facts.first_times(Action::Login);
+    let deployed = facts.first_times(Action::Deployed).into_iter();
     let mut waits: Vec<u64> = deployed
         .filter(|(_, at_us)| range.contains(at_us))
         .filter_map(|(user, at_us)| at_us.checked_sub(*logins.get(user)?))
@@ -148,7 +148,7 @@ fn median(sorted: &[u64]) -> Option<u64> {
 }
 
 /// A script that logs to the platform from a GPU node is also seen on the GPU. It counts once, as logged.
-fn outside_experiments(facts: &Facts, range: &Range<u64>) -> u64 {
+fn outside_experiments(facts: &ReportInput, range: &Range<u64>) -> u64 {
     let owners = facts.owners();
     let mut logged: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for one in facts
@@ -158,11 +158,11 @@ fn outside_experiments(facts: &Facts, range: &Range<u64>) -> u64 {
     {
         logged.entry(&one.user).or_default().insert(one.at_us);
     }
-    count(facts.outside.iter().filter(|stretch| {
-        let os_user = stretch.os_user.as_str();
+    count(facts.outside.iter().filter(|session| {
+        let os_user = session.os_user.as_str();
         let times = logged.get(owners.get(os_user).unwrap_or(&os_user));
-        let is_logged = times.is_some_and(|times| times.range(stretch.range()).next().is_some());
-        let at_us = stretch.as_experiment(facts.now_us);
+        let is_logged = times.is_some_and(|times| times.range(session.range()).next().is_some());
+        let at_us = session.as_experiment(facts.now_us);
         !is_logged && at_us.is_some_and(|at_us| range.contains(&at_us))
     }))
 }

@@ -1,12 +1,12 @@
 //! What the report is computed from.
 
-use super::outside::Stretch;
+use super::outside::GpuSession;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Everything that happened, as far as a report needs it. No list has to be in order.
 #[derive(Debug, Clone, Default)]
-pub struct Facts {
+pub struct ReportInput {
     /// The present.
     pub now_us: u64,
     /// The directory, with those who have left.
@@ -16,15 +16,15 @@ pub struct Facts {
     /// Experiments that the platform ran or recorded.
     pub experiments: Vec<Experiment>,
     /// GPU use outside the platform.
-    pub outside: Vec<Stretch>,
+    pub outside: Vec<GpuSession>,
     /// When people asked for help through the platform.
     pub help_us: Vec<u64>,
     /// Manual entries of deployments outside the platform.
-    pub noted_deployments: Vec<Noted>,
+    pub manual_deployments: Vec<ManualEntry>,
     /// Manual entries of experiments that were not logged.
-    pub noted_experiments: Vec<Noted>,
+    pub manual_experiments: Vec<ManualEntry>,
     /// Manual entries of requests for help.
-    pub noted_help: Vec<Noted>,
+    pub manual_help: Vec<ManualEntry>,
 }
 
 /// A person of the directory.
@@ -39,14 +39,15 @@ pub struct Engineer {
     /// User names on the GPU nodes, beside `user` itself.
     pub os_users: Vec<String>,
     /// When the person counts.
-    pub stays: Vec<Range<u64>>,
+    pub tenures: Vec<Range<u64>>,
 }
 
 impl Engineer {
     /// Whether the person counts at any instant of a range.
-    pub fn is_there(&self, range: &Range<u64>) -> bool {
-        let overlaps = |stay: &Range<u64>| stay.start.max(range.start) < stay.end.min(range.end);
-        self.stays.iter().any(overlaps)
+    pub fn is_listed_in(&self, range: &Range<u64>) -> bool {
+        let overlaps =
+            |tenure: &Range<u64>| tenure.start.max(range.start) < tenure.end.min(range.end);
+        self.tenures.iter().any(overlaps)
     }
 }
 
@@ -94,14 +95,14 @@ pub struct Experiment {
 
 /// A manual entry.
 #[derive(Debug, Clone, Copy)]
-pub struct Noted {
+pub struct ManualEntry {
     /// When it happened.
     pub at_us: u64,
     /// How many.
     pub count: u64,
 }
 
-impl Facts {
+impl ReportInput {
     /// The engineer behind each operating-system user. A listed name goes before an equal user name on the platform.
     pub fn owners(&self) -> BTreeMap<&str, &str> {
         let users = self.engineers.iter().map(|one| (&one.user, &one.user));
@@ -117,7 +118,7 @@ impl Facts {
     }
 
     /// When each user first did something.
-    pub fn first(&self, action: Action) -> BTreeMap<&str, u64> {
+    pub fn first_times(&self, action: Action) -> BTreeMap<&str, u64> {
         let mut first = BTreeMap::new();
         for one in self.activity.iter().filter(|one| one.action == action) {
             let at_us = first.entry(one.user.as_str()).or_insert(one.at_us);

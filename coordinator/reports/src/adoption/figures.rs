@@ -2,7 +2,7 @@
 
 use super::counts::AdoptionCounts;
 use super::outside::{EXPERIMENT_MINUTES, SERVICE_HOURS};
-use super::{counted, hours};
+use super::{hours, pluralize};
 use platform_spec::duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -43,8 +43,8 @@ pub struct FigureSummary {
     pub method: String,
 }
 
-fn ratio(part: u64, whole: u64) -> Option<f64> {
-    (whole > 0).then(|| part as f64 / whole as f64)
+fn ratio(part: u64, total: u64) -> Option<f64> {
+    (total > 0).then(|| part as f64 / total as f64)
 }
 
 impl AdoptionFigure {
@@ -91,7 +91,7 @@ impl AdoptionFigure {
     }
 
     /// The value alone: `77%`.
-    pub(super) fn short(self, counts: &AdoptionCounts) -> Option<String> {
+    pub(super) fn format_value(self, counts: &AdoptionCounts) -> Option<String> {
         let value = self.value(counts)?;
         match self {
             Self::FirstDeployment => counts.median_first_deployment_us.map(duration),
@@ -102,7 +102,7 @@ impl AdoptionFigure {
 
     /// What follows the value: its counts, or why there is none.
     pub(super) fn detail(self, counts: &AdoptionCounts) -> String {
-        let help = counted(counts.all_help_requests(), "request");
+        let help = pluralize(counts.all_help_requests(), "request");
         if self.value(counts).is_none() {
             return match self {
                 Self::Users => "(the directory has no engineers for this period)".to_owned(),
@@ -112,7 +112,7 @@ impl AdoptionFigure {
                 Self::Help => format!("({help}, nobody was active)"),
             };
         }
-        let of = |part: u64, whole: u64, noun: &str| format!("({part}/{whole} {noun})");
+        let of = |part: u64, total: u64, noun: &str| format!("({part}/{total} {noun})");
         match self {
             Self::Users => of(counts.active_engineers, counts.engineers, "engineers"),
             Self::Deployments => of(
@@ -128,11 +128,11 @@ impl AdoptionFigure {
             Self::FirstDeployment => format!(
                 "median, {} worst ({})",
                 duration(counts.worst_first_deployment_us.unwrap_or(0)),
-                counted(counts.first_deployments, "first deployment"),
+                pluralize(counts.first_deployments, "first deployment"),
             ),
             Self::Help => format!(
                 "per active person and week ({help}, {})",
-                counted(counts.active_person_weeks, "person-week"),
+                pluralize(counts.active_person_weeks, "person-week"),
             ),
         }
     }
@@ -215,7 +215,7 @@ impl AdoptionFigure {
 
 impl FigureSummary {
     /// `target: 80%, not met`.
-    pub(super) fn verdict(&self) -> String {
+    pub(super) fn target_status(&self) -> String {
         let met = self
             .met
             .map_or("", |met| if met { ", met" } else { ", not met" });

@@ -1,9 +1,9 @@
 //! The engineers who are not on the platform yet, and what each last tried.
 
-use super::counts::users;
-use super::facts::{Action, Activity, Facts};
+use super::counts::active_users;
+use super::facts::{Action, Activity, ReportInput};
 use super::period::{Period, date_of};
-use super::{counted, hours};
+use super::{hours, pluralize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -55,7 +55,7 @@ pub struct UnlinkedUse {
     pub gpu_us: u64,
 }
 
-fn words(action: Action) -> &'static str {
+fn describe_action(action: Action) -> &'static str {
     match action {
         Action::Login => "logged in",
         Action::Run => "submitted a run",
@@ -66,14 +66,14 @@ fn words(action: Action) -> &'static str {
 }
 
 impl FollowUp {
-    pub(super) fn of(facts: &Facts, period: &Period, with_names: bool) -> Self {
+    pub(super) fn of(facts: &ReportInput, period: &Period, with_names: bool) -> Self {
         let recent = period.recent();
         let last_us = facts.now_us.min(recent.end - 1);
-        let active = users(facts, &recent);
-        let absent = facts.engineers.iter().filter(|one| {
-            one.is_there(&(last_us..last_us + 1)) && !active.contains(one.user.as_str())
+        let active = active_users(facts, &recent);
+        let inactive = facts.engineers.iter().filter(|one| {
+            one.is_listed_in(&(last_us..last_us + 1)) && !active.contains(one.user.as_str())
         });
-        let count = absent.clone().count() as u64;
+        let count = inactive.clone().count() as u64;
         if !with_names {
             return Self {
                 count,
@@ -83,12 +83,12 @@ impl FollowUp {
         }
         let owners = facts.owners();
         let (mut linked, mut unlinked) = (BTreeMap::new(), BTreeMap::new());
-        for stretch in &facts.outside {
-            let gpu_us: &mut u64 = match owners.get(stretch.os_user.as_str()) {
+        for session in &facts.outside {
+            let gpu_us: &mut u64 = match owners.get(session.os_user.as_str()) {
                 Some(user) => linked.entry(*user).or_default(),
-                None => unlinked.entry(stretch.os_user.as_str()).or_default(),
+                None => unlinked.entry(session.os_user.as_str()).or_default(),
             };
-            *gpu_us += stretch.gpu_us_in(&recent);
+            *gpu_us += session.gpu_us_in(&recent);
         }
         let mut latest: BTreeMap<&str, &Activity> = BTreeMap::new();
         for one in facts.activity.iter().filter(|one| one.at_us < recent.end) {
@@ -97,7 +97,7 @@ impl FollowUp {
                 *known = one;
             }
         }
-        let mut people: Vec<AbsentPerson> = absent
+        let mut people: Vec<AbsentPerson> = inactive
             .map(|engineer| {
                 let user = engineer.user.as_str();
                 let mut person = AbsentPerson {
@@ -108,7 +108,7 @@ impl FollowUp {
                     off_platform_gpu_us: linked.get(user).copied().unwrap_or(0),
                 };
                 if let Some(one) = latest.get(user) {
-                    person.tried(one.at_us, words(one.action), period);
+                    person.record_action(one.at_us, describe_action(one.action), period);
                 }
                 person
             })
@@ -131,13 +131,13 @@ impl FollowUp {
     }
 
     /// The sentence above the names.
-    pub(super) fn lead(&self, engineers: u64) -> String {
+    pub(super) fn intro(&self, engineers: u64) -> String {
         match self.count {
             0 if engineers == 0 => "The directory has no engineers for this period.".to_owned(),
             0 => "Every engineer has used the platform in the last four weeks.".to_owned(),
             count => format!(
                 "{} did not use the platform in the last four weeks{}",
-                counted(count, "engineer"),
+                pluralize(count, "engineer"),
                 match self.people {
                     Some(_) => ":",
                     None => ". Only the platform team sees the names.",
@@ -160,7 +160,7 @@ impl FollowUp {
 
 impl AbsentPerson {
     /// Takes this as the last try, unless a later one is known or it was after the period.
-    pub fn tried(&mut self, at_us: u64, what: &str, period: &Period) {
+    pub fn record_action(&mut self, at_us: u64, what: &str, period: &Period) {
         let is_latest = self
             .last_tried
             .as_ref()
@@ -175,7 +175,7 @@ impl AbsentPerson {
     }
 
     /// `eng-07 (Name, team)`.
-    pub(super) fn who(&self) -> String {
+    pub(super) fn label(&self) -> String {
         let known: Vec<&str> = self
             .name
             .iter()
@@ -188,7 +188,7 @@ impl AbsentPerson {
         }
     }
 
-    pub(super) fn story(&self) -> String {
+    pub(super) fn activity_summary(&self) -> String {
         let tried = match &self.last_tried {
             Some(last) => format!("last tried on {}: {}", last.date, last.what),
             None => "has not tried it".to_owned(),

@@ -12,14 +12,14 @@ const RIGHT: f64 = 334.0;
 const TOP: f64 = 7.0;
 const BOTTOM: f64 = 60.0;
 
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     let text = text.replace(char::is_control, " ").replace('&', "&amp;");
     text.replace('<', "&lt;").replace('>', "&gt;")
 }
 
 fn list<'a>(items: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let item = |(name, text): (&str, String)| {
-        format!("<li><b>{}</b>: {}</li>\n", escaped(name), escaped(&text))
+        format!("<li><b>{}</b>: {}</li>\n", escape(name), escape(&text))
     };
     let items: String = items.into_iter().map(item).collect();
     format!("<ul>\n{items}</ul>\n")
@@ -27,7 +27,7 @@ fn list<'a>(items: impl IntoIterator<Item = (&'a str, String)>) -> String {
 
 /// The whole report.
 pub fn html(report: &PeriodReport) -> String {
-    let (title, subtitle) = (escaped(&report.title()), escaped(&report.subtitle()));
+    let (title, subtitle) = (escape(&report.title()), escape(&report.subtitle()));
     let figures = || report.figures.iter();
     let mut body = "<h2>Summary</h2>\n".to_owned();
     body.extend(figures().map(|summary| figure(summary, report)));
@@ -37,7 +37,7 @@ pub fn html(report: &PeriodReport) -> String {
         body += &people(follow_up, report.counts.engineers);
     }
     if let Some(avoided) = &report.cost_avoided {
-        body += &format!("<h2>Cost Avoided: {}</h2>\n", escaped(&avoided.total()));
+        body += &format!("<h2>Cost Avoided: {}</h2>\n", escape(&avoided.total()));
         body += &list(avoided.parts());
     }
     let methods = list(figures().map(|one| (one.figure.name(), one.method.clone())));
@@ -52,7 +52,7 @@ pub fn html(report: &PeriodReport) -> String {
 
 fn figure(summary: &FigureSummary, report: &PeriodReport) -> String {
     let figure = summary.figure;
-    let value = match figure.short(&report.counts) {
+    let value = match figure.format_value(&report.counts) {
         Some(value) => format!("<strong>{value}</strong>"),
         None => "not measured".to_owned(),
     };
@@ -63,7 +63,7 @@ fn figure(summary: &FigureSummary, report: &PeriodReport) -> String {
         "<div class=\"figure\"><div><p><b>{}</b>: {value} {}</p><p class=\"{class}\">{}</p></div>\n{}</div>\n",
         figure.name(),
         figure.detail(&report.counts),
-        escaped(&summary.verdict()),
+        escape(&summary.target_status()),
         chart(figure, &report.trend),
     )
 }
@@ -71,15 +71,15 @@ fn figure(summary: &FigureSummary, report: &PeriodReport) -> String {
 fn people(follow_up: &FollowUp, engineers: u64) -> String {
     let mut text = format!(
         "<h2>Follow-up Required</h2>\n<p>{}</p>\n",
-        follow_up.lead(engineers)
+        follow_up.intro(engineers)
     );
     if let Some(people) = &follow_up.people {
-        let names: Vec<String> = people.iter().map(|person| person.who()).collect();
-        let stories = people.iter().map(|person| person.story());
-        text += &list(names.iter().map(String::as_str).zip(stories));
+        let names: Vec<String> = people.iter().map(|person| person.label()).collect();
+        let summaries = people.iter().map(|person| person.activity_summary());
+        text += &list(names.iter().map(String::as_str).zip(summaries));
     }
     if let Some(unlinked) = follow_up.unlinked_text() {
-        text += &format!("<p>{}</p>\n", escaped(&unlinked));
+        text += &format!("<p>{}</p>\n", escape(&unlinked));
     }
     text
 }
@@ -108,7 +108,7 @@ fn chart(figure: AdoptionFigure, weeks: &[AdoptionCounts]) -> String {
     let label = |x: f64, y: f64, anchor: &str, text: &str| {
         format!(
             "<text x=\"{x}\" y=\"{y}\" text-anchor=\"{anchor}\">{}</text>",
-            escaped(text)
+            escape(text)
         )
     };
     let mut marks = level(0.0, "axis") + &level(top, "axis");
@@ -131,8 +131,8 @@ fn chart(figure: AdoptionFigure, weeks: &[AdoptionCounts]) -> String {
         pen = 'L';
         marks += &format!(
             "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"2.5\"><title>{}: {} {}</title></circle>",
-            escaped(&week.period),
-            figure.short(week).unwrap_or_default(),
+            escape(&week.period),
+            figure.format_value(week).unwrap_or_default(),
             figure.detail(week),
         );
     }

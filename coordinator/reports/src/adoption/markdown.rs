@@ -14,13 +14,13 @@ const TREND_HEADING: [&str; 6] = [
 ];
 
 /// Text that stays text in Markdown, on one line.
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     let mut safe = String::new();
-    for letter in text.chars() {
-        if "\\`*_[]<>|~&".contains(letter) {
+    for ch in text.chars() {
+        if "\\`*_[]<>|~&".contains(ch) {
             safe.push('\\');
         }
-        safe.push(if letter.is_control() { ' ' } else { letter });
+        safe.push(if ch.is_control() { ' ' } else { ch });
     }
     safe
 }
@@ -35,13 +35,13 @@ pub fn markdown(report: &PeriodReport) -> String {
     let mut text = format!("## {}\n\n{}\n", report.title(), report.subtitle());
     let figures = || report.figures.iter();
     let summary = figures().map(|one| {
-        let value = one.figure.short(&report.counts);
+        let value = one.figure.format_value(&report.counts);
         format!(
             "- {}: {} {}; {}",
             one.figure.name(),
             value.as_deref().unwrap_or("not measured"),
             one.figure.detail(&report.counts),
-            one.verdict(),
+            one.target_status(),
         )
     });
     text += &section("Summary", summary);
@@ -56,8 +56,8 @@ pub fn markdown(report: &PeriodReport) -> String {
     if let Some(avoided) = &report.cost_avoided {
         let parts = avoided
             .parts()
-            .map(|(name, how)| format!("- {name}: {}", escaped(&how)));
-        let total = format!("- Total: {}", escaped(&avoided.total()));
+            .map(|(name, how)| format!("- {name}: {}", escape(&how)));
+        let total = format!("- Total: {}", escape(&avoided.total()));
         text += &section("Cost Avoided", [total].into_iter().chain(parts));
     }
     text += &section("Trend", trend(report));
@@ -66,7 +66,7 @@ pub fn markdown(report: &PeriodReport) -> String {
 }
 
 fn people(follow_up: &FollowUp, engineers: u64) -> Vec<String> {
-    let mut lines = vec![follow_up.lead(engineers)];
+    let mut lines = vec![follow_up.intro(engineers)];
     let people = follow_up.people.as_deref().unwrap_or_default();
     if !people.is_empty() {
         lines.push(String::new());
@@ -74,12 +74,12 @@ fn people(follow_up: &FollowUp, engineers: u64) -> Vec<String> {
     for person in people {
         lines.push(format!(
             "- {}: {}",
-            escaped(&person.who()),
-            escaped(&person.story())
+            escape(&person.label()),
+            escape(&person.activity_summary())
         ));
     }
     if let Some(unlinked) = follow_up.unlinked_text() {
-        lines.extend([String::new(), escaped(&unlinked)]);
+        lines.extend([String::new(), escape(&unlinked)]);
     }
     lines
 }
@@ -98,8 +98,8 @@ fn trend(report: &PeriodReport) -> Vec<String> {
         row(&widths.map(|width| format!("{}:", "-".repeat(width - 1)))),
     ];
     for week in &report.trend {
-        let values =
-            AdoptionFigure::ALL.map(|figure| figure.short(week).unwrap_or_else(|| "-".to_owned()));
+        let values = AdoptionFigure::ALL
+            .map(|figure| figure.format_value(week).unwrap_or_else(|| "-".to_owned()));
         lines.push(row(&[std::slice::from_ref(&week.period), &values].concat()));
     }
     lines

@@ -19,14 +19,14 @@ mod tests;
 
 pub use counts::AdoptionCounts;
 pub use csv::csv;
-pub use facts::{Action, Activity, Engineer, Experiment, Facts, Noted};
+pub use facts::{Action, Activity, Engineer, Experiment, ManualEntry, ReportInput};
 pub use figures::{AdoptionFigure, FigureSummary};
 pub use follow_up::{AbsentPerson, FollowUp, LastTried, UnlinkedUse};
 pub use html::html;
 pub use markdown::markdown;
-pub use outside::{Stretch, stretches};
+pub use outside::{GpuSession, sessions};
 pub use period::{Period, PeriodError, date_of, start_us};
-pub use report::{PeriodReport, facts_since_us};
+pub use report::{PeriodReport, input_since_us};
 pub use savings::CostAvoided;
 
 const MINUTE_US: u64 = 60_000_000;
@@ -37,6 +37,6 @@ fn hours(us: u64) -> f64 {
 }
 
 /// `1 deployment`, `2 deployments`.
-fn counted(count: u64, noun: &str) -> String {
+fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

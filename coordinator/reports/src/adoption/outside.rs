@@ -14,7 +14,7 @@ pub(super) const EXPERIMENT_MINUTES: u64 = 10;
 
 /// Consecutive hours in which one user ran one command on the GPUs of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stretch {
+pub struct GpuSession {
     /// Operating-system user.
     pub os_user: String,
     /// Start of the first hour.
@@ -24,22 +24,22 @@ pub struct Stretch {
 }
 
 /// Splits the GPU time of one user, command and node, by the start of its hour, wherever an hour is missing.
-pub fn stretches(os_user: &str, hours: &BTreeMap<u64, u64>) -> Vec<Stretch> {
-    let mut stretches: Vec<Stretch> = Vec::new();
+pub fn sessions(os_user: &str, hours: &BTreeMap<u64, u64>) -> Vec<GpuSession> {
+    let mut sessions: Vec<GpuSession> = Vec::new();
     for (hour_us, gpu_us) in hours {
-        match stretches.last_mut() {
+        match sessions.last_mut() {
             Some(last) if last.range().end == *hour_us => last.gpu_us.push(*gpu_us),
-            _ => stretches.push(Stretch {
+            _ => sessions.push(GpuSession {
                 os_user: os_user.to_owned(),
                 since_us: *hour_us,
                 gpu_us: vec![*gpu_us],
             }),
         }
     }
-    stretches
+    sessions
 }
 
-impl Stretch {
+impl GpuSession {
     pub(super) fn range(&self) -> Range<u64> {
         self.since_us..self.since_us + self.gpu_us.len() as u64 * HOUR_US
     }
@@ -61,8 +61,8 @@ impl Stretch {
     pub(super) fn as_experiment(&self, now_us: u64) -> Option<u64> {
         let range = self.range();
         let has_ended = range.end + HOUR_US <= now_us;
-        let is_trial = self.gpu_us_in(&range) < EXPERIMENT_MINUTES * MINUTE_US;
-        (has_ended && !is_trial && self.as_service().is_none()).then(|| range.end - HOUR_US)
+        let is_too_short = self.gpu_us_in(&range) < EXPERIMENT_MINUTES * MINUTE_US;
+        (has_ended && !is_too_short && self.as_service().is_none()).then(|| range.end - HOUR_US)
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_length_of_a_stretch_decides_what_it_is() {
+    fn classifies_sessions_by_length() {
         let busy = |hours: Range<u64>, minutes: u64| {
             hours.map(move |hour| (hour * HOUR_US, minutes * MINUTE_US))
         };
@@ -80,10 +80,10 @@ mod tests {
             .chain(busy(10..81, 60))
             .chain(busy(100..172, 60))
             .chain(busy(199..200, 60));
-        let found = stretches("eng-01", &hours.collect());
-        let kinds = found.iter().map(|stretch| {
-            let experiment = stretch.as_experiment(200 * HOUR_US + 1);
-            let service = stretch.as_service().map(|range| range.start);
+        let found = sessions("eng-01", &hours.collect());
+        let kinds = found.iter().map(|session| {
+            let experiment = session.as_experiment(200 * HOUR_US + 1);
+            let service = session.as_service().map(|range| range.start);
             [experiment, service].map(|at_us| at_us.map(|at_us| at_us / HOUR_US))
         });
         assert_eq!(

@@ -10,7 +10,7 @@ const RECENT_WEEKS: i64 = 4;
 /// Weeks in the trend of a weekly report.
 const TREND_WEEKS: i64 = 12;
 /// Earliest year of a report, which keeps all arithmetic on dates in range.
-const FIRST_YEAR: i16 = 2000;
+const MIN_YEAR: i16 = 2000;
 
 /// The day of an instant.
 pub fn date_of(at_us: u64, zone: &TimeZone) -> Date {
@@ -89,7 +89,7 @@ impl Period {
             Some(week.ok()?.date())
         };
         let today = date_of(now_us, zone);
-        Self::read(text, today, numbered, |day| Self::week_of(day, zone)).ok_or_else(|| {
+        Self::parse(text, today, numbered, |day| Self::week_of(day, zone)).ok_or_else(|| {
             PeriodError {
                 message: format!("there is no report for the week {text:?}"),
                 allowed: ALLOWED,
@@ -108,8 +108,8 @@ impl Period {
             Date::new(year, last_month, 1).ok()
         };
         let today = date_of(now_us, zone);
-        let read = Self::read(text, today, numbered, |day| Self::quarter_of(day, zone));
-        let mut quarter = read.ok_or_else(|| PeriodError {
+        let parsed = Self::parse(text, today, numbered, |day| Self::quarter_of(day, zone));
+        let mut quarter = parsed.ok_or_else(|| PeriodError {
             message: format!("there is no report for the quarter {text:?}"),
             allowed: ALLOWED,
         })?;
@@ -117,18 +117,18 @@ impl Period {
         Ok(quarter)
     }
 
-    fn read(
+    fn parse(
         text: &str,
         today: Date,
         numbered: impl Fn(&str) -> Option<Date>,
-        around: impl Fn(Date) -> Self,
+        period_of: impl Fn(Date) -> Self,
     ) -> Option<Self> {
         let period = match text.trim().to_ascii_lowercase().as_str() {
-            "this" => around(today),
-            "last" => around(today).previous(),
+            "this" => period_of(today),
+            "last" => period_of(today).previous(),
             text => {
                 let day = numbered(text).or_else(|| text.parse().ok());
-                around(day.filter(|day| day.year() >= FIRST_YEAR)?)
+                period_of(day.filter(|day| day.year() >= MIN_YEAR)?)
             }
         };
         (period.first <= today).then_some(period)
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn weeks_and_quarters_are_read_in_the_platforms_zone() {
+    fn parses_weeks_and_quarters_in_platform_time_zone() {
         // Monday in Berlin, still Sunday in UTC.
         let now_us = us("2027-01-03T23:30Z");
         let week = |text| Period::week(text, now_us, &berlin()).map(|week| week.label());
@@ -251,14 +251,14 @@ mod tests {
     }
 
     #[test]
-    fn the_week_in_which_summer_time_ends_has_an_hour_more() {
+    fn week_has_extra_hour_when_dst_ends() {
         let week = Period::week_at(us("2026-10-21T12:00Z"), &berlin()).range();
         assert_eq!(week.start, us("2026-10-18T22:00Z"));
         assert_eq!(week.end - week.start, 169 * HOUR_US);
     }
 
     #[test]
-    fn a_quarter_in_progress_has_no_future_weeks() {
+    fn current_quarter_excludes_future_weeks() {
         let quarter = Period::quarter("this", us("2026-10-14T12:00Z"), &berlin()).unwrap();
         assert_eq!(quarter.range().end, us("2026-10-18T22:00Z"));
         let trend = quarter.trend();

@@ -2,7 +2,7 @@
 
 use super::HOUR_US;
 use super::counts::AdoptionCounts;
-use super::facts::Facts;
+use super::facts::ReportInput;
 use super::figures::{AdoptionFigure, FigureSummary};
 use super::follow_up::FollowUp;
 use super::outside::SERVICE_HOURS;
@@ -41,7 +41,7 @@ pub struct PeriodReport {
 }
 
 /// The time from which the report of a period needs runs and GPU use.
-pub fn facts_since_us(period: &Period) -> u64 {
+pub fn input_since_us(period: &Period) -> u64 {
     let periods = period.trend().into_iter().chain([period.previous()]);
     let starts = periods.map(|one| one.range().start.min(one.recent().start));
     // A stretch that is cut off here is a service before any reported week begins, as the whole one is.
@@ -51,7 +51,7 @@ pub fn facts_since_us(period: &Period) -> u64 {
 
 impl PeriodReport {
     /// Computes the report. The caller adds `cost_avoided` and `incomplete`, which other sources have.
-    pub fn of(facts: &Facts, period: &Period, with_names: bool) -> Self {
+    pub fn of(facts: &ReportInput, period: &Period, with_names: bool) -> Self {
         let (range, zone) = (period.range(), period.zone());
         let count = |period: &Period| AdoptionCounts::of(facts, period);
         let (counts, previous) = (count(period), count(&period.previous()));

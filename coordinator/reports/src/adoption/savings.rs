@@ -1,6 +1,6 @@
 //! The cost that the platform avoided in a quarter. The measured part and the assumed part stay apart.
 
-use super::{counted, hours};
+use super::{hours, pluralize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -42,8 +42,8 @@ impl CostAvoided {
             self.money(self.sharing_micro),
             hours(self.shared_gpu_us),
         );
-        let deployments = counted(self.deployments, "deployment");
-        let by_hand = match self.per_deployment_micro {
+        let deployments = pluralize(self.deployments, "deployment");
+        let manual = match self.per_deployment_micro {
             Some(each) => format!(
                 "{}. {deployments} by the platform, each assumed to save {} of work by hand.",
                 self.money(self.deployments_micro()),
@@ -55,7 +55,7 @@ impl CostAvoided {
         };
         [
             ("Shared GPUs (measured)", sharing),
-            ("Deployments (assumed)", by_hand),
+            ("Deployments (assumed)", manual),
         ]
     }
 }

@@ -11,16 +11,16 @@ fn monday_us() -> u64 {
     start_us(date(2026, 12, 14), &TimeZone::UTC)
 }
 
-fn report(facts: Facts, with_names: bool) -> PeriodReport {
+fn report(facts: ReportInput, with_names: bool) -> PeriodReport {
     let now_us = monday_us() + 8 * DAY_US;
     let week = Period::week("last", now_us, &TimeZone::UTC).unwrap();
-    PeriodReport::of(&Facts { now_us, ..facts }, &week, with_names)
+    PeriodReport::of(&ReportInput { now_us, ..facts }, &week, with_names)
 }
 
-fn team() -> Facts {
+fn team() -> ReportInput {
     let engineer = |number: u32| Engineer {
         user: format!("eng-0{number}"),
-        stays: std::iter::once(0..u64::MAX).collect(),
+        tenures: std::iter::once(0..u64::MAX).collect(),
         ..Engineer::default()
     };
     let did = |number: u32, at_us: u64, action| Activity {
@@ -34,7 +34,7 @@ fn team() -> Facts {
     engineers[2].team = Some("<b>[x](y)\n# z".to_owned());
     engineers[2].os_users = vec!["e3".to_owned()];
     let an_hour = [(this_us, HOUR_US)].into();
-    Facts {
+    ReportInput {
         engineers,
         activity: vec![
             did(1, before_us, Action::Run),
@@ -44,18 +44,18 @@ fn team() -> Facts {
             did(3, before_us, Action::Login),
         ],
         experiments: vec![experiment(before_us, true), experiment(this_us, true)],
-        outside: [stretches("e3", &an_hour), stretches("ubuntu", &an_hour)].concat(),
+        outside: [sessions("e3", &an_hour), sessions("ubuntu", &an_hour)].concat(),
         help_us: vec![this_us],
-        noted_deployments: vec![Noted {
+        manual_deployments: vec![ManualEntry {
             at_us: this_us,
             count: 3,
         }],
-        ..Facts::default()
+        ..ReportInput::default()
     }
 }
 
 #[test]
-fn the_text_has_the_summary_the_changes_and_the_people_to_follow_up() {
+fn markdown_has_summary_changes_and_follow_up() {
     let text = markdown(&report(team(), true));
     let expected = r"## Platform Adoption Report - 2026-W51
 
@@ -92,8 +92,8 @@ GPU use outside the platform by nobody in the directory: ubuntu (1.0 GPU hours).
 }
 
 #[test]
-fn a_figure_without_a_denominator_is_not_measured() {
-    let report = report(Facts::default(), true);
+fn metric_with_zero_denominator_is_not_measured() {
+    let report = report(ReportInput::default(), true);
     assert!(
         report
             .figures
@@ -106,7 +106,7 @@ fn a_figure_without_a_denominator_is_not_measured() {
 }
 
 #[test]
-fn a_report_without_names_has_none_in_any_format() {
+fn anonymous_report_has_no_names_in_any_format() {
     let report = report(team(), false);
     let json = serde_json::to_string(&report).unwrap();
     for text in [markdown(&report), html(&report), csv(&report), json] {
@@ -119,13 +119,13 @@ fn a_report_without_names_has_none_in_any_format() {
 }
 
 #[test]
-fn text_of_users_stays_text_in_the_page() {
+fn html_escapes_user_text() {
     let page = html(&report(team(), true));
     assert!(page.contains("eng-03 (&lt;b&gt;[x](y) # z)"), "{page}");
 }
 
 #[test]
-fn the_table_has_a_value_under_each_heading() {
+fn csv_rows_match_header() {
     let table = csv(&report(team(), true));
     assert!(table.ends_with("2026-W51,66.67,2,3,25.00,1,4,33.33,1,3,1.08,1.08,1,1.00,1,1\r\n"));
     assert!(table.lines().all(|line| line.split(',').count() == 16));
@@ -133,14 +133,14 @@ fn the_table_has_a_value_under_each_heading() {
 }
 
 #[test]
-fn a_change_that_rounds_to_nothing_has_no_minus() {
+fn change_never_renders_as_negative_zero() {
     let mut summary = report(team(), true).figures.remove(0);
     summary.change = Some(-0.04);
     assert_eq!(summary.change_text(), "+0.0 percentage points");
 }
 
 #[test]
-fn a_failure_replaces_an_earlier_try_unless_it_came_after_the_week() {
+fn records_latest_action_within_period() {
     let week = Period::week_at(monday_us(), &TimeZone::UTC);
     let mut person = report(team(), true)
         .follow_up
@@ -148,8 +148,8 @@ fn a_failure_replaces_an_earlier_try_unless_it_came_after_the_week() {
         .people
         .unwrap()
         .remove(0);
-    person.tried(monday_us(), "in the week", &week);
-    person.tried(monday_us() - 1, "earlier", &week);
-    person.tried(week.range().end, "after the week", &week);
+    person.record_action(monday_us(), "in the week", &week);
+    person.record_action(monday_us() - 1, "earlier", &week);
+    person.record_action(week.range().end, "after the week", &week);
     assert_eq!(person.last_tried.unwrap().what, "in the week");
 }

@@ -118,10 +118,10 @@ pub const PHRASES: &[(&str, FrictionCause)] = &[
 
 impl FrictionCause {
     /// The cause of an error, from its code and message. Nothing of the message is kept.
-    pub fn of_error(code: &str, message: &str) -> Self {
+    pub fn from_error(code: &str, message: &str) -> Self {
         let found = PHRASES.iter().find(|(phrase, _)| message.contains(phrase));
         match (found, code) {
-            (Some((_, Self::CostTag)), _) if names_team_tag(message) => Self::TeamTag,
+            (Some((_, Self::CostTag)), _) if mentions_team_tag(message) => Self::TeamTag,
             (Some((_, cause)), _) => *cause,
             (None, "invalid") => Self::InvalidValue,
             (None, "unauthenticated") => Self::NotLoggedIn,
@@ -136,7 +136,7 @@ impl FrictionCause {
     }
 }
 
-fn names_team_tag(message: &str) -> bool {
+fn mentions_team_tag(message: &str) -> bool {
     let mut words = message.split([' ', ',', ';']);
     words.any(|word| word == "team" || word.starts_with("team="))
 }
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_has_the_cause_of_its_phrase_or_else_of_its_code() {
+    fn classifies_errors_by_phrase_then_by_code() {
         for (code, message, cause) in [
             ("refused", "required cost tag missing: team", Cause::TeamTag),
             (
@@ -183,12 +183,12 @@ mod tests {
             ("not-found", "run-9 does not exist", Cause::NotFound),
             ("internal", "", Cause::Other),
         ] {
-            assert_eq!(Cause::of_error(code, message), cause, "{message}");
+            assert_eq!(Cause::from_error(code, message), cause, "{message}");
         }
     }
 
     #[test]
-    fn a_cause_of_a_newer_version_is_read_as_another_error() {
+    fn unknown_cause_deserializes_as_other() {
         let read = |name: &str| serde_json::from_value::<Cause>(name.into()).unwrap();
         assert_eq!(read("team-tag"), Cause::TeamTag);
         assert_eq!(read("anything that a user typed"), Cause::Other);

@@ -63,7 +63,9 @@ pub struct NextStep {
 }
 
 /// When each user first met each cause.
-pub fn firsts(events: &[(String, FrictionEvent)]) -> BTreeMap<(FrictionCause, &str), u64> {
+pub fn first_occurrences(
+    events: &[(String, FrictionEvent)],
+) -> BTreeMap<(FrictionCause, &str), u64> {
     let mut firsts = BTreeMap::new();
     for (user, event) in events {
         let first_us = firsts
@@ -80,12 +82,12 @@ pub fn clusters(
     next: &BTreeMap<(FrictionCause, &str), NextStep>,
 ) -> Vec<FrictionCluster> {
     let mut people = BTreeMap::<FrictionCause, Vec<&str>>::new();
-    for (cause, user) in firsts(events).into_keys() {
+    for (cause, user) in first_occurrences(events).into_keys() {
         people.entry(cause).or_default().push(user);
     }
     let cluster = |(cause, people): (FrictionCause, Vec<&str>)| {
         let of_cause = events.iter().filter(|(_, event)| event.cause == cause);
-        let commands = counted(of_cause.map(|(_, event)| event.command.as_str()));
+        let commands = count_by_name(of_cause.map(|(_, event)| event.command.as_str()));
         let (mut steps, mut stuck) = (Vec::new(), Vec::new());
         for user in &people {
             match next.get(&(cause, *user)) {
@@ -101,7 +103,7 @@ pub fn clusters(
             people: people.into_iter().map(str::to_owned).collect(),
             times: commands.iter().map(|command| command.count).sum(),
             commands,
-            next: counted(steps.iter().map(|step| step.action.as_str())),
+            next: count_by_name(steps.iter().map(|step| step.action.as_str())),
             stuck,
             median_us: (!steps.is_empty())
                 .then(|| middle(steps.len() - 1).midpoint(middle(steps.len()))),
@@ -114,7 +116,7 @@ pub fn clusters(
 }
 
 /// The most frequent first.
-fn counted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<FrictionCount> {
+fn count_by_name<'a>(names: impl Iterator<Item = &'a str>) -> Vec<FrictionCount> {
     let mut counts = BTreeMap::<&str, u64>::new();
     for name in names {
         *counts.entry(name).or_default() += 1;
@@ -135,7 +137,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn causes_are_ranked_by_people_and_timed_from_each_persons_first_event() {
+    fn ranks_causes_by_users_and_times_from_first_event() {
         let mut events = vec![
             ("ana", 30, "platform run", TeamTag),
             ("ana", 10, "platform run", TeamTag),
@@ -154,7 +156,7 @@ mod tests {
             )
         };
         let events: Vec<_> = events.into_iter().map(event).collect();
-        assert_eq!(firsts(&events)[&(TeamTag, "ana")], 10);
+        assert_eq!(first_occurrences(&events)[&(TeamTag, "ana")], 10);
 
         let step = |action: &str, after_us| NextStep {
             action: action.to_owned(),

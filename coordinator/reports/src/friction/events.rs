@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// How long an event is kept: a quarter can be compared with the one before.
-pub const KEPT_US: u64 = 190 * 86_400 * 1_000_000;
+pub const RETENTION_US: u64 = 190 * 86_400 * 1_000_000;
 /// Most events that are kept of one user.
-pub const MOST_PER_USER: usize = 500;
+pub const MAX_EVENTS_PER_USER: usize = 500;
 
 /// One time that something got in a user's way.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -32,9 +32,9 @@ pub struct FrictionBatch {
 
 impl FrictionEvent {
     /// Whether its command has the form of a command's name. Flags, paths and sentences do not.
-    pub fn names_a_command(&self) -> bool {
+    pub fn has_valid_command(&self) -> bool {
         let is_word = |word: &str| {
-            word.starts_with(|letter: char| letter.is_ascii_lowercase())
+            word.starts_with(|ch: char| ch.is_ascii_lowercase())
                 && word.len() <= 20
                 && word
                     .bytes()
@@ -47,27 +47,27 @@ impl FrictionEvent {
 
 /// A user's events after new ones have come, oldest first. An event that comes twice counts once.
 pub fn merge(
-    mut kept: Vec<FrictionEvent>,
+    mut stored: Vec<FrictionEvent>,
     new: Vec<FrictionEvent>,
     now_us: u64,
 ) -> Vec<FrictionEvent> {
-    kept.extend(new);
-    kept.retain(|event| event.at_us.saturating_add(KEPT_US) > now_us);
-    kept.sort();
-    kept.dedup();
+    stored.extend(new);
+    stored.retain(|event| event.at_us.saturating_add(RETENTION_US) > now_us);
+    stored.sort();
+    stored.dedup();
     let mut counts = BTreeMap::<FrictionCause, usize>::new();
-    for event in &kept {
+    for event in &stored {
         *counts.entry(event.cause).or_default() += 1;
     }
     // The most frequent cause loses its oldest events, so that a script in a loop does not displace the others.
-    while kept.len() > MOST_PER_USER
+    while stored.len() > MAX_EVENTS_PER_USER
         && let Some((cause, count)) = counts.iter_mut().max_by_key(|(_, count)| **count)
-        && let Some(oldest) = kept.iter().position(|event| event.cause == *cause)
+        && let Some(oldest) = stored.iter().position(|event| event.cause == *cause)
     {
         *count -= 1;
-        kept.remove(oldest);
+        stored.remove(oldest);
     }
-    kept
+    stored
 }
 
 #[cfg(test)]
@@ -83,26 +83,30 @@ mod tests {
     }
 
     #[test]
-    fn events_count_once_and_expire() {
+    fn merge_deduplicates_and_expires_events() {
         let [old, new] = [1, 2].map(|at_us| event(at_us, FrictionCause::Quota));
-        let both = merge(vec![new.clone()], vec![old.clone(), new.clone()], KEPT_US);
+        let both = merge(
+            vec![new.clone()],
+            vec![old.clone(), new.clone()],
+            RETENTION_US,
+        );
         assert_eq!(both, [old, new.clone()]);
-        assert_eq!(merge(both, Vec::new(), KEPT_US + 1), [new]);
+        assert_eq!(merge(both, Vec::new(), RETENTION_US + 1), [new]);
     }
 
     #[test]
-    fn a_script_in_a_loop_displaces_only_its_own_events() {
+    fn merge_evicts_most_frequent_cause_first() {
         let rare = event(0, FrictionCause::TeamTag);
         let flood = (1..=900).map(|at_us| event(at_us, FrictionCause::NotFound));
-        let kept = merge(vec![rare.clone()], flood.collect(), 1_000);
+        let stored = merge(vec![rare.clone()], flood.collect(), 1_000);
         assert_eq!(
-            (kept.len(), &kept[0], kept[1].at_us),
-            (MOST_PER_USER, &rare, 402)
+            (stored.len(), &stored[0], stored[1].at_us),
+            (MAX_EVENTS_PER_USER, &rare, 402)
         );
     }
 
     #[test]
-    fn only_the_name_of_a_command_is_accepted() {
+    fn accepts_only_bare_command_names() {
         for (command, is_name) in [
             ("platform", true),
             ("platform cluster snapshot save", true),
@@ -118,7 +122,7 @@ mod tests {
                 command: command.to_owned(),
                 ..event(0, FrictionCause::Other)
             };
-            assert_eq!(event.names_a_command(), is_name, "{command:?}");
+            assert_eq!(event.has_valid_command(), is_name, "{command:?}");
         }
     }
 }

@@ -5,5 +5,7 @@ mod clusters;
 mod events;
 
 pub use causes::{FrictionCause, PHRASES};
-pub use clusters::{FrictionCluster, FrictionCount, FrictionReport, NextStep, clusters, firsts};
-pub use events::{FrictionBatch, FrictionEvent, KEPT_US, MOST_PER_USER, merge};
+pub use clusters::{
+    FrictionCluster, FrictionCount, FrictionReport, NextStep, clusters, first_occurrences,
+};
+pub use events::{FrictionBatch, FrictionEvent, MAX_EVENTS_PER_USER, RETENTION_US, merge};

@@ -7,6 +7,6 @@ mod nominations;
 mod pass;
 mod tenant_order;
 
-pub(crate) use fair_share::{Phase, PlannedUse, Turn};
-pub(crate) use nominations::Awaited;
+pub(crate) use fair_share::{Phase, PlannedUsage, ShareKey};
+pub(crate) use nominations::Nomination;
 pub(crate) use pass::Pass;

@@ -5,32 +5,32 @@
 //! and that stands if they all find seats too.
 
 use crate::placement::{Gang, Inventory};
-use coordinator_core::placement::MemberPlacement;
+use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::Run;
-use platform_spec::{MemberDemand, RunId};
+use platform_spec::{RankDemand, RunId};
 
 /// What a run will have once others have left.
-pub struct Awaited {
+pub struct Nomination {
     /// As what it is tried.
-    pub demand: MemberDemand,
+    pub demand: RankDemand,
     /// Where; nowhere if what was stopped for it is of no use any more.
-    pub members: Vec<MemberPlacement>,
+    pub ranks: Vec<RankPlacement>,
 }
 
 /// A waiting run, and those that are stopping for it.
-pub struct Claimant<'a> {
+pub struct Preemptor<'a> {
     pub run: &'a Run,
     pub victims: Vec<&'a Run>,
 }
 
 /// The seats of one pool. Each is taken out of the room that is passed in.
-pub struct Seats<'a> {
+pub struct Nominations<'a> {
     /// Runs that leave for nobody.
     leaving: Vec<&'a Run>,
-    taken: Vec<(Claimant<'a>, Awaited)>,
+    taken: Vec<(Preemptor<'a>, Nomination)>,
 }
 
-impl<'a> Seats<'a> {
+impl<'a> Nominations<'a> {
     pub fn new(leaving: Vec<&'a Run>) -> Self {
         Self {
             leaving,
@@ -39,92 +39,92 @@ impl<'a> Seats<'a> {
     }
 
     /// Seats a run in the first of these ways that has room, and says in which.
-    pub fn seat(
+    pub fn nominate(
         &mut self,
-        room: &mut Inventory,
-        claimant: Claimant<'a>,
-        ways: &[MemberDemand],
-    ) -> Option<MemberDemand> {
-        let seat = self
-            .take(room, &claimant, ways)
-            .or_else(|| self.take_first(room, &claimant, ways))?;
-        let demand = seat.demand.clone();
-        self.taken.push((claimant, seat));
+        inventory: &mut Inventory,
+        preemptor: Preemptor<'a>,
+        variants: &[RankDemand],
+    ) -> Option<RankDemand> {
+        let nominated = self
+            .take(inventory, &preemptor, variants)
+            .or_else(|| self.take_first(inventory, &preemptor, variants))?;
+        let demand = nominated.demand.clone();
+        self.taken.push((preemptor, nominated));
         Some(demand)
     }
 
     /// Every run that has a seat.
-    pub fn into_awaited(self) -> impl Iterator<Item = (RunId, Awaited)> {
+    pub fn into_entries(self) -> impl Iterator<Item = (RunId, Nomination)> {
         self.taken
             .into_iter()
-            .map(|(claimant, seat)| (claimant.run.id, seat))
+            .map(|(preemptor, nominated)| (preemptor.run.id, nominated))
     }
 
     /// Takes what a run will have once these have left: its victims, and if they are not enough those who leave for nobody.
     fn take(
         &self,
-        room: &mut Inventory,
-        claimant: &Claimant<'_>,
-        ways: &[MemberDemand],
-    ) -> Option<Awaited> {
+        inventory: &mut Inventory,
+        preemptor: &Preemptor<'_>,
+        variants: &[RankDemand],
+    ) -> Option<Nomination> {
         let leaving = Some(&self.leaving[..]).filter(|leaving| !leaving.is_empty());
-        let seat = std::iter::once(&[][..]).chain(leaving).find_map(|others| {
-            let members = || {
-                claimant
+        let nominated = std::iter::once(&[][..]).chain(leaving).find_map(|others| {
+            let ranks = || {
+                preemptor
                     .victims
                     .iter()
                     .chain(others)
-                    .flat_map(|run| run.live_members())
+                    .flat_map(|run| run.live_ranks())
             };
-            members().for_each(|member| room.release(member));
-            let seat = ways.iter().find_map(|way| {
-                let members = room.choose(way, Gang::of(claimant.run, &[]))?;
-                let demand = way.clone();
-                Some(Awaited { demand, members })
+            ranks().for_each(|rank| inventory.release(rank));
+            let nominated = variants.iter().find_map(|variant| {
+                let ranks = inventory.choose(variant, Gang::of(preemptor.run, &[]))?;
+                let demand = variant.clone();
+                Some(Nomination { demand, ranks })
             });
             // They have not left yet.
-            members().for_each(|member| room.hold_again(member));
-            seat
+            ranks().for_each(|rank| inventory.undo_release(rank));
+            nominated
         })?;
-        room.take_back(&seat.demand, &seat.members);
-        Some(seat)
+        inventory.reallocate(&nominated.demand, &nominated.ranks);
+        Some(nominated)
     }
 
     /// Lets a run choose before all that are seated. Nothing changes unless they all find seats again.
     fn take_first(
         &mut self,
-        room: &mut Inventory,
-        claimant: &Claimant<'_>,
-        ways: &[MemberDemand],
-    ) -> Option<Awaited> {
-        if claimant.victims.is_empty() || self.taken.is_empty() {
+        inventory: &mut Inventory,
+        preemptor: &Preemptor<'_>,
+        variants: &[RankDemand],
+    ) -> Option<Nomination> {
+        if preemptor.victims.is_empty() || self.taken.is_empty() {
             return None;
         }
-        for (_, seat) in &self.taken {
-            room.give_back(&seat.demand, &seat.members);
+        for (_, nominated) in &self.taken {
+            inventory.deallocate(&nominated.demand, &nominated.ranks);
         }
         // The others keep their ways, by which quotas have counted them.
         let others = self
             .taken
             .iter()
-            .map(|(other, seat)| (other, std::slice::from_ref(&seat.demand)));
-        let order = std::iter::once((claimant, ways)).chain(others);
-        let seats: Vec<Awaited> = order
-            .map_while(|(one, ways)| self.take(room, one, ways))
+            .map(|(other, nominated)| (other, std::slice::from_ref(&nominated.demand)));
+        let order = std::iter::once((preemptor, variants)).chain(others);
+        let nominations: Vec<Nomination> = order
+            .map_while(|(one, variants)| self.take(inventory, one, variants))
             .collect();
-        if seats.len() <= self.taken.len() {
-            for seat in &seats {
-                room.give_back(&seat.demand, &seat.members);
+        if nominations.len() <= self.taken.len() {
+            for nominated in &nominations {
+                inventory.deallocate(&nominated.demand, &nominated.ranks);
             }
-            for (_, seat) in &self.taken {
-                room.take_back(&seat.demand, &seat.members);
+            for (_, nominated) in &self.taken {
+                inventory.reallocate(&nominated.demand, &nominated.ranks);
             }
             return None;
         }
-        let mut seats = seats.into_iter();
-        let own = seats.next();
-        for ((_, seat), new) in self.taken.iter_mut().zip(seats) {
-            *seat = new;
+        let mut nominations = nominations.into_iter();
+        let own = nominations.next();
+        for ((_, nominated), new) in self.taken.iter_mut().zip(nominations) {
+            *nominated = new;
         }
         own
     }

@@ -1,19 +1,19 @@
 //! Who comes next, kept as a tree: in each branch the next run of it, so that a grant moves one branch
 //! along at each level and never its siblings.
 
-use super::fair_share::{Phase, PlannedUse, Turn};
-use coordinator_core::queues::QueuePlace;
+use super::fair_share::{Phase, PlannedUsage, ShareKey};
+use coordinator_core::queues::QueuePosition;
 use std::collections::BTreeSet;
 
 /// How far along a branch is below where it stands, its next run, and whose that is.
-type Head = (Turn, QueuePlace, usize);
+type Head = (ShareKey, QueuePosition, usize);
 
 /// The tenants that have runs left to be looked at, in their turns.
 #[derive(Default)]
-pub struct Turns {
+pub struct TenantOrder {
     /// By the position at which the tenant was met.
     branches: Vec<Branch>,
-    tops: BTreeSet<Head>,
+    roots: BTreeSet<Head>,
 }
 
 #[derive(Default)]
@@ -26,46 +26,43 @@ struct Branch {
     first: Option<Head>,
 }
 
-impl Turns {
+impl TenantOrder {
     /// Whose turn it is: the number given for the tenant.
     pub fn first(&self) -> Option<usize> {
-        self.tops.first().map(|(_, _, whose)| *whose)
+        self.roots.first().map(|(_, _, cursor)| *cursor)
     }
 
     /// The next run of a met tenant is this, and what it and those above hold may have grown.
     pub fn set(
         &mut self,
-        planned: &PlannedUse<'_>,
+        planned: &PlannedUsage<'_>,
         phase: Phase,
         tenant: usize,
-        whose: usize,
-        next: Option<QueuePlace>,
+        cursor: usize,
+        next: Option<QueuePosition>,
     ) {
-        if self.branches.len() < planned.met() {
-            self.branches.resize_with(planned.met(), Branch::default);
+        if self.branches.len() < planned.tenant_count() {
+            self.branches
+                .resize_with(planned.tenant_count(), Branch::default);
         }
-        self.branches[tenant].own = next.map(|place| (Turn::default(), place, whose));
-        let mut climbing = Some(tenant);
-        while let Some(position) = climbing {
-            climbing = planned.above(position);
+        self.branches[tenant].own = next.map(|place| (ShareKey::default(), place, cursor));
+        let mut current = Some(tenant);
+        while let Some(position) = current {
+            current = planned.parent(position);
             let branch = &mut self.branches[position];
-            let first =
-                branch
-                    .own
-                    .iter()
-                    .chain(branch.heads.first())
-                    .min()
-                    .map(|(below, place, whose)| {
-                        let turn = below.under(planned.part(position, phase));
-                        (turn, *place, *whose)
-                    });
+            let first = branch.own.iter().chain(branch.heads.first()).min().map(
+                |(below, place, cursor)| {
+                    let key = below.prepend(planned.usage_ratio(position, phase));
+                    (key, *place, *cursor)
+                },
+            );
             let before = std::mem::replace(&mut branch.first, first);
             if before == first {
                 continue;
             }
-            let heads = match climbing {
-                Some(above) => &mut self.branches[above].heads,
-                None => &mut self.tops,
+            let heads = match current {
+                Some(parent) => &mut self.branches[parent].heads,
+                None => &mut self.roots,
             };
             if let Some(before) = before {
                 heads.remove(&before);

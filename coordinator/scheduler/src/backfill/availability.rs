@@ -10,231 +10,242 @@
 //! The order is the one that a scan of every node would give, whatever was kept for how long: a test holds
 //! it to that.
 
-use super::holders::{Holder, Moment};
-use super::offers::{changes_us, offer};
+use super::holders::{Allocation, Moment};
+use super::offers::{earliest_slot, next_change_us};
 use crate::fit::fits_empty;
 use coordinator_core::nodes::Node;
 use coordinator_core::state::State;
-use platform_spec::{MemberDemand, NodeName, PoolName};
+use platform_spec::{NodeName, PoolName, RankDemand};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Demands for which the nodes stay in order, those asked for last. Each takes about 150 bytes of
 /// memory for each node; few reservations are made at once, and people ask for a few dozen shapes.
-const MOST_ORDERS: usize = 16;
+const MAX_CACHED_ORDERS: usize = 16;
 
 /// Of one pool.
 #[derive(Debug)]
-pub struct Tenures {
+pub struct AvailabilityCache {
     pool: PoolName,
     /// Log index of the state whose holders these are; absent: none were read yet.
     index: Option<u64>,
     /// Of every ready node.
-    holders: BTreeMap<NodeName, Vec<Holder>>,
+    allocations: BTreeMap<NodeName, Vec<Allocation>>,
     /// The one asked for last stands last.
-    orders: Vec<Order>,
+    orders: Vec<NodeOrder>,
 }
 
 /// The nodes that could ever hold a demand, in the order in which they come free for it.
 #[derive(Debug)]
-pub struct Order {
-    demand: MemberDemand,
+pub struct NodeOrder {
+    demand: RankDemand,
     /// Log index of the state that it was followed on last; absent: on none yet.
     index: Option<u64>,
     now_us: u64,
-    ranks: BTreeMap<NodeName, Rank>,
+    entries: BTreeMap<NodeName, OrderEntry>,
     /// By the kind of moment: at once, at a time, so long after it is asked.
-    ranked: [BTreeSet<(u64, u64, NodeName)>; 3],
+    sorted: [BTreeSet<(u64, u64, NodeName)>; 3],
     /// When nodes are to be looked at again.
-    changes: BTreeSet<(u64, NodeName)>,
+    expiries: BTreeSet<(u64, NodeName)>,
 }
 
 /// Where a node stands in an order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Rank {
+struct OrderEntry {
     moment: Moment,
-    waits_milli: u64,
-    changes_us: Option<u64>,
+    blocking_milli: u64,
+    expires_us: Option<u64>,
 }
 
 /// A node, and when it is free: the start, then what waits for it in thousandths of devices.
 pub type Candidate<'a> = (u64, u64, &'a NodeName);
 
-impl Tenures {
+impl AvailabilityCache {
     /// Of this pool, with nothing read yet.
     pub fn new(pool: &PoolName) -> Self {
         Self {
             pool: pool.clone(),
             index: None,
-            holders: BTreeMap::new(),
+            allocations: BTreeMap::new(),
             orders: Vec::new(),
         }
     }
 
     /// Reads what changed, and has the nodes in order for this demand.
-    pub fn follow(&mut self, state: &State, demand: &MemberDemand, now_us: u64) {
-        self.follow_holders(state);
+    pub fn refresh(&mut self, state: &State, demand: &RankDemand, now_us: u64) {
+        self.refresh_allocations(state);
         let known = self.orders.iter().position(|order| order.demand == *demand);
         let order = match known {
             Some(position) => {
                 let mut order = self.orders.remove(position);
                 if order.now_us > now_us {
-                    order = Order::new(demand.clone());
+                    order = NodeOrder::new(demand.clone());
                 }
                 order
             }
             None => {
-                if self.orders.len() >= MOST_ORDERS {
+                if self.orders.len() >= MAX_CACHED_ORDERS {
                     self.orders.remove(0);
                 }
-                Order::new(demand.clone())
+                NodeOrder::new(demand.clone())
             }
         };
         self.orders.push(order);
-        let (Some(order), holders) = (self.orders.last_mut(), &self.holders) else {
+        let (Some(order), allocations) = (self.orders.last_mut(), &self.allocations) else {
             return;
         };
-        order.follow(state, holders, now_us);
+        order.refresh(state, allocations, now_us);
         #[cfg(test)]
         order.check(state);
     }
 
     /// The order of the demand that was followed last, and the holders of each of its nodes.
-    pub fn last(&self) -> Option<(&Order, &BTreeMap<NodeName, Vec<Holder>>)> {
-        Some((self.orders.last()?, &self.holders))
+    pub fn last(&self) -> Option<(&NodeOrder, &BTreeMap<NodeName, Vec<Allocation>>)> {
+        Some((self.orders.last()?, &self.allocations))
     }
 
-    fn follow_holders(&mut self, state: &State) {
+    fn refresh_allocations(&mut self, state: &State) {
         match self.index {
             Some(index) => {
                 for node in state.nodes_changed_after(index) {
-                    self.read(state, node);
+                    self.load_node(state, node);
                 }
             }
             None => {
                 for node in state.nodes().values() {
-                    self.read(state, node);
+                    self.load_node(state, node);
                 }
             }
         }
         self.index = Some(state.index());
     }
 
-    fn read(&mut self, state: &State, node: &Node) {
+    fn load_node(&mut self, state: &State, node: &Node) {
         let name = &node.description.name;
         if node.is_ready() && node.description.pool == self.pool {
-            self.holders.insert(name.clone(), Holder::on(state, node));
+            self.allocations
+                .insert(name.clone(), Allocation::on(state, node));
         } else {
-            self.holders.remove(name);
+            self.allocations.remove(name);
         }
     }
 }
 
-impl Order {
+impl NodeOrder {
     /// With nothing in it yet.
-    fn new(demand: MemberDemand) -> Self {
+    fn new(demand: RankDemand) -> Self {
         Self {
             demand,
             index: None,
             now_us: 0,
-            ranks: BTreeMap::new(),
-            ranked: Default::default(),
-            changes: BTreeSet::new(),
+            entries: BTreeMap::new(),
+            sorted: Default::default(),
+            expiries: BTreeSet::new(),
         }
     }
 
     /// How many nodes could ever hold the demand.
     pub fn len(&self) -> usize {
-        self.ranks.len()
+        self.entries.len()
     }
 
     /// Every node, the one that comes free first before all others; of equal ones the one with the least to
     /// wait for, and then the one whose name comes first.
     pub fn soonest(&self) -> impl Iterator<Item = Candidate<'_>> {
         let now_us = self.now_us;
-        let mut lines = self.ranked.each_ref().map(|line| line.iter().peekable());
+        let mut sets = self.sorted.each_ref().map(|set| set.iter().peekable());
         std::iter::from_fn(move || {
-            let heads = (0..).zip(&mut lines).filter_map(|(kind, line)| {
-                let (amount_us, waits_milli, name) = line.peek()?;
-                let start_us = unlined(kind, *amount_us).at_us(now_us);
-                Some(((start_us, *waits_milli, name), kind))
+            let heads = (0..).zip(&mut sets).filter_map(|(kind, set)| {
+                let (amount_us, blocking_milli, name) = set.peek()?;
+                let start_us = decode_moment(kind, *amount_us).at_us(now_us);
+                Some(((start_us, *blocking_milli, name), kind))
             });
             let (candidate, kind) = heads.min()?;
-            lines[kind].next();
+            sets[kind].next();
             Some(candidate)
         })
     }
 
-    fn follow(&mut self, state: &State, holders: &BTreeMap<NodeName, Vec<Holder>>, now_us: u64) {
+    fn refresh(
+        &mut self,
+        state: &State,
+        allocations: &BTreeMap<NodeName, Vec<Allocation>>,
+        now_us: u64,
+    ) {
         self.now_us = now_us;
         match self.index {
             Some(index) => {
                 for node in state.nodes_changed_after(index) {
                     let name = &node.description.name;
-                    self.look(state, name, holders.get(name));
+                    self.update_node(state, name, allocations.get(name));
                 }
             }
             None => {
-                for (name, holders) in holders {
-                    self.look(state, name, Some(holders));
+                for (name, allocations) in allocations {
+                    self.update_node(state, name, Some(allocations));
                 }
             }
         }
         self.index = Some(state.index());
-        while let Some((at_us, _)) = self.changes.first()
+        while let Some((at_us, _)) = self.expiries.first()
             && *at_us <= now_us
-            && let Some((_, name)) = self.changes.pop_first()
+            && let Some((_, name)) = self.expiries.pop_first()
         {
-            self.look(state, &name, holders.get(&name));
+            self.update_node(state, &name, allocations.get(&name));
         }
     }
 
     /// Gives a node the place that it has now; without holders it is not one to be kept.
-    fn look(&mut self, state: &State, name: &NodeName, holders: Option<&Vec<Holder>>) {
-        let rank = state
+    fn update_node(
+        &mut self,
+        state: &State,
+        name: &NodeName,
+        allocations: Option<&Vec<Allocation>>,
+    ) {
+        let current = state
             .nodes()
             .get(name)
-            .zip(holders)
-            .and_then(|(node, holders)| {
+            .zip(allocations)
+            .and_then(|(node, allocations)| {
                 fits_empty(node, &self.demand).ok()?;
-                let offer = offer(node, &self.demand, holders, self.now_us)?;
-                Some(Rank {
-                    moment: offer.moment,
-                    waits_milli: offer.waits_milli,
-                    changes_us: changes_us(&offer, holders, self.now_us),
+                let slot = earliest_slot(node, &self.demand, allocations, self.now_us)?;
+                Some(OrderEntry {
+                    moment: slot.moment,
+                    blocking_milli: slot.blocking_milli,
+                    expires_us: next_change_us(&slot, allocations, self.now_us),
                 })
             });
-        let before = match rank {
-            Some(rank) => self.ranks.insert(name.clone(), rank),
-            None => self.ranks.remove(name),
+        let before = match current {
+            Some(current) => self.entries.insert(name.clone(), current),
+            None => self.entries.remove(name),
         };
-        if before == rank {
+        if before == current {
             // Its change may have been what brought it here.
-            if let Some(at_us) = rank.and_then(|rank| rank.changes_us) {
-                self.changes.insert((at_us, name.clone()));
+            if let Some(at_us) = current.and_then(|current| current.expires_us) {
+                self.expiries.insert((at_us, name.clone()));
             }
             return;
         }
         if let Some(before) = before {
-            let (kind, amount_us) = lined(before.moment);
-            let entry = (amount_us, before.waits_milli, name.clone());
-            self.ranked[kind].remove(&entry);
-            if let Some(at_us) = before.changes_us {
-                self.changes.remove(&(at_us, name.clone()));
+            let (kind, amount_us) = encode_moment(before.moment);
+            let entry = (amount_us, before.blocking_milli, name.clone());
+            self.sorted[kind].remove(&entry);
+            if let Some(at_us) = before.expires_us {
+                self.expiries.remove(&(at_us, name.clone()));
             }
         }
-        if let Some(rank) = rank {
-            let (kind, amount_us) = lined(rank.moment);
-            let entry = (amount_us, rank.waits_milli, name.clone());
-            self.ranked[kind].insert(entry);
-            if let Some(at_us) = rank.changes_us {
-                self.changes.insert((at_us, name.clone()));
+        if let Some(current) = current {
+            let (kind, amount_us) = encode_moment(current.moment);
+            let entry = (amount_us, current.blocking_milli, name.clone());
+            self.sorted[kind].insert(entry);
+            if let Some(at_us) = current.expires_us {
+                self.expiries.insert((at_us, name.clone()));
             }
         }
     }
 }
 
 /// The line in which a moment stands, and its place there.
-fn lined(moment: Moment) -> (usize, u64) {
+fn encode_moment(moment: Moment) -> (usize, u64) {
     match moment {
         Moment::Now => (0, 0),
         Moment::At(at_us) => (1, at_us),
@@ -242,8 +253,8 @@ fn lined(moment: Moment) -> (usize, u64) {
     }
 }
 
-fn unlined(line: usize, amount_us: u64) -> Moment {
-    match line {
+fn decode_moment(set: usize, amount_us: u64) -> Moment {
+    match set {
         0 => Moment::Now,
         1 => Moment::At(amount_us),
         _ => Moment::After(amount_us),
@@ -251,10 +262,10 @@ fn unlined(line: usize, amount_us: u64) -> Moment {
 }
 
 #[cfg(test)]
-impl Order {
+impl NodeOrder {
     /// That the nodes stand in the order that a scan of all of them gives.
     fn check(&self, state: &State) {
-        let pool = self.ranks.keys().next();
+        let pool = self.entries.keys().next();
         let pool = pool.and_then(|name| Some(&state.nodes().get(name)?.description.pool));
         let mut scanned: Vec<(u64, u64, &NodeName)> = state
             .nodes()
@@ -262,14 +273,14 @@ impl Order {
             .filter(|node| node.is_ready() && Some(&node.description.pool) == pool)
             .filter(|node| fits_empty(node, &self.demand).is_ok())
             .filter_map(|node| {
-                let holders = Holder::on(state, node);
-                let offer = offer(node, &self.demand, &holders, self.now_us)?;
-                let start_us = offer.start_us(self.now_us);
-                Some((start_us, offer.waits_milli, &node.description.name))
+                let allocations = Allocation::on(state, node);
+                let slot = earliest_slot(node, &self.demand, &allocations, self.now_us)?;
+                let start_us = slot.start_us(self.now_us);
+                Some((start_us, slot.blocking_milli, &node.description.name))
             })
             .collect();
         scanned.sort_unstable();
-        let kept: Vec<Candidate<'_>> = self.soonest().collect();
-        assert_eq!(kept, scanned, "an order that was kept agrees with a scan");
+        let cached: Vec<Candidate<'_>> = self.soonest().collect();
+        assert_eq!(cached, scanned, "an order that was kept agrees with a scan");
     }
 }

@@ -1,21 +1,21 @@
 //! Who holds what of a node, and when each will have left at the latest.
 
 use coordinator_core::nodes::Node;
-use coordinator_core::placement::MemberPlacement;
+use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::{Attempt, Run};
 use coordinator_core::state::State;
-use platform_spec::{Grant, MemberDemand, MemberKey};
+use platform_spec::{Grant, RankDemand, RankKey};
 
 /// What a run takes beyond its time limit: to be fetched and installed before it begins, and to save
 /// what it has after it is told to stop (the agents' grace is 30 s).
-pub const BEYOND_LIMIT_US: u64 = 60_000_000;
+pub const LIMIT_OVERHEAD_US: u64 = 60_000_000;
 
 /// The end of what has no time limit.
 pub const UNKNOWN_US: u64 = u64::MAX;
 
 /// Ends as far away as this are as good as not known. Sums of two nearer ones stay below
 /// [`UNKNOWN_US`], so that adding to them keeps their order.
-const FAR_US: u64 = 1 << 61;
+const HORIZON_US: u64 = 1 << 61;
 
 /// When something comes to be, said without the time at which it is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,11 +30,11 @@ pub enum Moment {
 
 /// When a holder will have left at the latest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum EndTime {
     /// At this time, in microseconds.
     At(u64),
     /// So long after it begins, which it will by then, or else at any moment.
-    OnceBegun {
+    NotStarted {
         /// By when it is taken to begin, microseconds.
         by_us: u64,
         /// How long it may then run, microseconds.
@@ -46,9 +46,9 @@ pub enum End {
 
 /// Something that holds a part of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
+pub struct Allocation {
     /// When it will have left.
-    pub end: End,
+    pub end: EndTime,
     /// Thousandths of devices.
     pub milli: u64,
     /// Since when.
@@ -72,27 +72,31 @@ impl Moment {
     }
 }
 
-impl End {
+impl EndTime {
     /// As it looks now.
     pub fn moment(self, now_us: u64) -> Moment {
         match self {
             Self::At(at_us) => Moment::At(at_us),
-            Self::OnceBegun { by_us, limit_us } if now_us <= by_us => Moment::At(by_us + limit_us),
-            Self::OnceBegun { limit_us, .. } => Moment::After(limit_us),
-            Self::Stopping => Moment::After(BEYOND_LIMIT_US),
+            Self::NotStarted { by_us, limit_us } if now_us <= by_us => Moment::At(by_us + limit_us),
+            Self::NotStarted { limit_us, .. } => Moment::After(limit_us),
+            Self::Stopping => Moment::After(LIMIT_OVERHEAD_US),
         }
     }
 
     /// When [`Self::moment`] will say something else, if nothing happens.
-    pub fn changes_us(self, now_us: u64) -> Option<u64> {
+    pub fn next_change_us(self, now_us: u64) -> Option<u64> {
         match self {
-            Self::OnceBegun { by_us, .. } if now_us <= by_us => Some(by_us + 1),
+            Self::NotStarted { by_us, .. } if now_us <= by_us => Some(by_us + 1),
             _ => None,
         }
     }
 
     fn known(at_us: u64) -> Self {
-        Self::At(if at_us < FAR_US { at_us } else { UNKNOWN_US })
+        Self::At(if at_us < HORIZON_US {
+            at_us
+        } else {
+            UNKNOWN_US
+        })
     }
 
     /// The end of a live attempt.
@@ -109,12 +113,12 @@ impl End {
             (Some(limit_us), Some(started_us)) => Self::known(
                 started_us
                     .saturating_add(limit_us)
-                    .saturating_add(BEYOND_LIMIT_US),
+                    .saturating_add(LIMIT_OVERHEAD_US),
             ),
             (Some(limit_us), None) => {
-                let by_us = attempt.placed_us.saturating_add(BEYOND_LIMIT_US);
-                if by_us < FAR_US && limit_us < FAR_US {
-                    Self::OnceBegun { by_us, limit_us }
+                let by_us = attempt.placed_us.saturating_add(LIMIT_OVERHEAD_US);
+                if by_us < HORIZON_US && limit_us < HORIZON_US {
+                    Self::NotStarted { by_us, limit_us }
                 } else {
                     Self::At(UNKNOWN_US)
                 }
@@ -123,7 +127,7 @@ impl End {
     }
 }
 
-impl Holder {
+impl Allocation {
     /// Those who hold something of a node.
     pub fn on(state: &State, node: &Node) -> Vec<Self> {
         node.members
@@ -133,22 +137,22 @@ impl Holder {
     }
 
     /// What one member holds of a node.
-    pub fn of(state: &State, node: &Node, key: MemberKey) -> Option<Self> {
+    pub fn of(state: &State, node: &Node, key: RankKey) -> Option<Self> {
         let run = state.runs().get(&key.run)?;
         let attempt = run.attempt(key.attempt)?;
-        let member = attempt.members.get(key.member as usize)?;
-        let mut devices = Vec::with_capacity(member.devices.len());
+        let rank = attempt.members.get(key.member as usize)?;
+        let mut devices = Vec::with_capacity(rank.devices.len());
         for (position, grants) in node.devices.iter().enumerate() {
             if let Some(grant) = grants.holders.get(&key) {
                 devices.push((position, *grant));
             }
         }
         Some(Self {
-            end: End::of(run, attempt),
+            end: EndTime::of(run, attempt),
             milli: milli(&devices),
             placed_us: attempt.placed_us,
-            cpu_milli: member.cpu_milli,
-            memory_mib: member.memory_mib,
+            cpu_milli: rank.cpu_milli,
+            memory_mib: rank.memory_mib,
             devices,
         })
     }
@@ -156,18 +160,18 @@ impl Holder {
     /// What a member will hold that a plan places on a node.
     pub fn planned(
         node: &Node,
-        demand: &MemberDemand,
-        member: &MemberPlacement,
+        demand: &RankDemand,
+        rank: &RankPlacement,
         end_us: u64,
         now_us: u64,
     ) -> Self {
         let devices: Vec<(usize, Grant)> = (0..)
             .zip(&node.description.devices)
-            .filter(|(_, device)| member.devices.contains(&device.id))
+            .filter(|(_, device)| rank.devices.contains(&device.id))
             .map(|(position, device)| (position, demand.grant_on(device.memory_mib)))
             .collect();
         Self {
-            end: End::At(end_us),
+            end: EndTime::At(end_us),
             milli: milli(&devices),
             placed_us: now_us,
             cpu_milli: demand.cpu_milli,

@@ -17,7 +17,7 @@ mod offers;
 mod reclaim;
 mod reservations;
 
-pub(crate) use availability::Tenures;
-pub use holders::BEYOND_LIMIT_US;
-pub(crate) use reservations::{Keeper, due_us};
-pub use reservations::{MOST_RESERVATIONS, Reservation};
+pub(crate) use availability::AvailabilityCache;
+pub use holders::LIMIT_OVERHEAD_US;
+pub use reservations::{MAX_RESERVATIONS, Reservation};
+pub(crate) use reservations::{Reserver, due_us};

@@ -4,77 +4,85 @@
 //!
 //! Only nodes are looked at that a claim would ask, and for a minute at most: no order is kept for it.
 
-use super::holders::{End, Holder, UNKNOWN_US};
-use super::offers::offer;
-use super::reservations::{GRACE_US, Keeper, Reservation};
-use crate::candidates::nodes_to_ask;
+use super::holders::{Allocation, EndTime, UNKNOWN_US};
+use super::offers::earliest_slot;
+use super::reservations::{GRACE_US, Reservation, Reserver};
+use crate::candidates::candidate_nodes;
 use crate::fit::fits_empty;
 use coordinator_core::nodes::Node;
-use coordinator_core::placement::{MemberPlacement, Placement};
+use coordinator_core::placement::{Placement, RankPlacement};
 use coordinator_core::runs::Run;
-use platform_spec::{MemberDemand, MemberKey, NodeName, TenantName};
+use platform_spec::{NodeName, RankDemand, RankKey, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// When a member fits, what waits for it, and where.
-type OwedOffer<'a> = (u64, u64, &'a NodeName, Vec<usize>);
+type ReclaimSlot<'a> = (u64, u64, &'a NodeName, Vec<usize>);
 
-impl Keeper<'_> {
+impl Reserver<'_> {
     /// Keeps devices for a run where it starts soonest as those who borrow from it give way. `None`:
     /// they do not make room for all its members.
-    pub fn reserve_owed(
+    pub fn reserve_for_reclaim(
         &mut self,
         run: &Run,
-        demand: &MemberDemand,
+        demand: &RankDemand,
         placed: &[Placement],
-        kept: &[Reservation],
-        is_offered: impl Fn(&NodeName) -> bool,
+        reserved: &[Reservation],
+        is_available: impl Fn(&NodeName) -> bool,
     ) -> Option<Reservation> {
         let state = self.state;
         let pool = run.spec.pool.as_ref()?;
-        self.count(placed, kept);
-        let holders = state.stoppable(pool).into_iter().flat_map(BTreeMap::keys);
-        let owing: BTreeSet<&TenantName> = holders
-            .filter(|tenant| state.is_owed_by(run, demand, tenant))
+        self.record_plan(placed, reserved);
+        let tenants = state
+            .preemptible_runs(pool)
+            .into_iter()
+            .flat_map(BTreeMap::keys);
+        let borrowers: BTreeSet<&TenantName> = tenants
+            .filter(|tenant| state.can_reclaim_from(run, demand, tenant))
             .collect();
-        let gives_way = |other: &Run| {
+        let can_preempt = |other: &Run| {
             let has_right = || {
-                let right =
-                    state.claim_beside((run, demand), other, self.now_us, |_, _| 0, |_, _| 0);
+                let right = state.preemption_reason_with(
+                    (run, demand),
+                    other,
+                    self.now_us,
+                    |_, _| 0,
+                    |_, _| 0,
+                );
                 right.is_some()
             };
             if other.tenant == run.tenant {
                 return other.spec.priority < run.spec.priority && has_right();
             }
             // Only where quota is stated by model do the runs of one tenant differ in what they owe.
-            owing.contains(&other.tenant)
-                && other.is_stoppable()
+            borrowers.contains(&other.tenant)
+                && other.can_be_preempted()
                 && (demand.only_model.is_none() || has_right())
         };
-        let gives = |tenant: &TenantName| owing.contains(tenant);
-        let mut offers: Vec<OwedOffer<'_>> = nodes_to_ask(state, pool, demand, gives)
+        let is_borrower = |tenant: &TenantName| borrowers.contains(tenant);
+        let mut slots: Vec<ReclaimSlot<'_>> = candidate_nodes(state, pool, demand, is_borrower)
             .into_iter()
-            .filter(|name| is_offered(name))
-            .filter_map(|name| self.owed_offer(run, demand, name, &gives_way))
+            .filter(|name| is_available(name))
+            .filter_map(|name| self.reclaim_slot(run, demand, name, &can_preempt))
             .collect();
-        offers.sort_unstable();
-        let members = run.spec.nodes as usize;
-        if members == 0 || offers.len() < members {
+        slots.sort_unstable();
+        let ranks = run.spec.nodes as usize;
+        if ranks == 0 || slots.len() < ranks {
             return None;
         }
-        offers.truncate(members);
-        let (start_us, ..) = *offers.last()?;
+        slots.truncate(ranks);
+        let (start_us, ..) = *slots.last()?;
         (start_us != UNKNOWN_US).then(|| Reservation {
             run: run.id,
             guaranteed: true,
             model: demand.only_model.clone(),
             start_us: Some(start_us),
             backfill_until_us: start_us,
-            members: offers
+            ranks: slots
                 .into_iter()
                 .filter_map(|(_, _, name, devices)| {
                     let described = &state.nodes().get(name)?.description.devices;
                     let id = |position: usize| described[position].id.clone();
-                    Some(MemberPlacement {
+                    Some(RankPlacement {
                         node: name.clone(),
                         devices: devices.into_iter().map(id).collect(),
                     })
@@ -83,13 +91,13 @@ impl Keeper<'_> {
         })
     }
 
-    fn owed_offer<'n>(
+    fn reclaim_slot<'n>(
         &self,
         run: &Run,
-        demand: &MemberDemand,
+        demand: &RankDemand,
         name: &'n NodeName,
-        gives_way: &dyn Fn(&Run) -> bool,
-    ) -> Option<OwedOffer<'n>> {
+        can_preempt: &dyn Fn(&Run) -> bool,
+    ) -> Option<ReclaimSlot<'n>> {
         let node = self.state.nodes().get(name)?;
         if run.spec.pool.as_ref() != Some(&node.description.pool)
             || !node.is_ready()
@@ -97,31 +105,31 @@ impl Keeper<'_> {
         {
             return None;
         }
-        let mut holders: Vec<Holder> = node
+        let mut allocations: Vec<Allocation> = node
             .members
             .iter()
-            .filter_map(|key| self.until_it_gives_way(node, *key, gives_way))
+            .filter_map(|key| self.allocation_until_preempted(node, *key, can_preempt))
             .collect();
-        holders.extend(self.beside.get(name).into_iter().flatten().cloned());
-        let offer = offer(node, demand, &holders, self.now_us)?;
-        let start_us = offer.start_us(self.now_us);
-        Some((start_us, offer.waits_milli, name, offer.devices))
+        allocations.extend(self.planned.get(name).into_iter().flatten().cloned());
+        let slot = earliest_slot(node, demand, &allocations, self.now_us)?;
+        let start_us = slot.start_us(self.now_us);
+        Some((start_us, slot.blocking_milli, name, slot.devices))
     }
 
     /// What a member holds, and until when: sooner than it would end where that is owed to the run.
-    fn until_it_gives_way(
+    fn allocation_until_preempted(
         &self,
         node: &Node,
-        key: MemberKey,
-        gives_way: &dyn Fn(&Run) -> bool,
-    ) -> Option<Holder> {
-        let mut holder = Holder::of(self.state, node, key)?;
+        key: RankKey,
+        can_preempt: &dyn Fn(&Run) -> bool,
+    ) -> Option<Allocation> {
+        let mut allocation = Allocation::of(self.state, node, key)?;
         let held_by = self.state.runs().get(&key.run)?;
-        if gives_way(held_by) {
+        if can_preempt(held_by) {
             let from_us = self.state.exempt_until_us(held_by).max(self.now_us);
-            let ends_us = holder.end.moment(self.now_us).at_us(self.now_us);
-            holder.end = End::At(ends_us.min(from_us.saturating_add(GRACE_US)));
+            let ends_us = allocation.end.moment(self.now_us).at_us(self.now_us);
+            allocation.end = EndTime::At(ends_us.min(from_us.saturating_add(GRACE_US)));
         }
-        Some(holder)
+        Some(allocation)
     }
 }

@@ -1,16 +1,16 @@
 //! Chooses the nodes to reserve, and decides which runs may backfill them.
 
-use super::availability::{Candidate, Tenures};
-use super::holders::{BEYOND_LIMIT_US, Holder, UNKNOWN_US};
-use super::offers::{Offer, offer};
-use coordinator_core::placement::{MemberPlacement, Placement};
+use super::availability::{AvailabilityCache, Candidate};
+use super::holders::{Allocation, LIMIT_OVERHEAD_US, UNKNOWN_US};
+use super::offers::{Slot, earliest_slot};
+use coordinator_core::placement::{Placement, RankPlacement};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{MemberDemand, NodeName, RunId};
+use platform_spec::{NodeName, RankDemand, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reservations in one pool at most: each keeps devices from all behind it in the order.
-pub const MOST_RESERVATIONS: usize = 4;
+pub const MAX_RESERVATIONS: usize = 4;
 
 /// Devices kept for a run that waits.
 #[derive(Debug, Clone, PartialEq)]
@@ -22,7 +22,7 @@ pub struct Reservation {
     /// The device model to which it is narrowed, where quota is stated by model.
     pub model: Option<String>,
     /// Where it will start, by rank.
-    pub members: Vec<MemberPlacement>,
+    pub ranks: Vec<RankPlacement>,
     /// When at the latest; `None`: something there has no time limit.
     pub start_us: Option<u64>,
     /// Who will have ended by then may start there meanwhile.
@@ -31,35 +31,37 @@ pub struct Reservation {
 
 impl Reservation {
     /// Whether a run that is placed now would be gone in time.
-    pub fn lets_start(&self, run: &Run, now_us: u64) -> bool {
+    pub fn allows_backfill(&self, run: &Run, now_us: u64) -> bool {
         run.spec.time_limit_ms.is_some() && end_if_placed_us(run, now_us) <= self.backfill_until_us
     }
 
     /// Whether it is kept for what a run is owed, and whoever borrows there can be asked now: the run
     /// asks wherever that costs least, and does not need these devices in particular.
-    pub fn is_owed_at_once(&self, state: &State, now_us: u64) -> bool {
+    pub fn can_reclaim_now(&self, state: &State, now_us: u64) -> bool {
         let is_due = |run: &Run| due_us(state, run) <= now_us;
-        let at_once_us = now_us.saturating_add(GRACE_US);
+        let grace_end_us = now_us.saturating_add(GRACE_US);
         !state.runs().get(&self.run).is_some_and(is_due)
-            && self.start_us.is_some_and(|start_us| start_us <= at_once_us)
+            && self
+                .start_us
+                .is_some_and(|start_us| start_us <= grace_end_us)
     }
 
     /// The longest time limit with which a run would be gone in time, in milliseconds.
-    pub fn longest_limit_ms(&self, now_us: u64) -> Option<u64> {
+    pub fn max_backfill_ms(&self, now_us: u64) -> Option<u64> {
         self.backfill_until_us
-            .checked_sub(now_us.saturating_add(BEYOND_LIMIT_US))
+            .checked_sub(now_us.saturating_add(LIMIT_OVERHEAD_US))
             .map(|left_us| left_us / 1000)
             .filter(|limit_ms| *limit_ms > 0)
     }
 }
 
 /// Makes the reservations of one plan in one pool.
-pub struct Keeper<'a> {
+pub struct Reserver<'a> {
     pub(crate) state: &'a State,
     pub(crate) now_us: u64,
-    tenures: &'a mut Tenures,
+    availability: &'a mut AvailabilityCache,
     /// What the plan has placed and kept so far, by node.
-    pub(crate) beside: BTreeMap<NodeName, Vec<Holder>>,
+    pub(crate) planned: BTreeMap<NodeName, Vec<Allocation>>,
     /// How many placements and reservations of the plan are counted there.
     counted: (usize, usize),
 }
@@ -67,22 +69,22 @@ pub struct Keeper<'a> {
 /// From when devices are kept for a run that finds no room. Where time is shared, none are kept for a run that is past the
 /// first level: others are meant to pass it until the age bound, and devices would idle for nothing.
 pub fn due_us(state: &State, run: &Run) -> u64 {
-    let place = state.queues().place(run.id);
+    let place = state.queues().position(run.id);
     if place.is_some_and(|place| place.level() > 1) {
         return u64::MAX;
     }
-    run.waits_since_us()
+    run.waiting_since_us()
         .saturating_add(state.policy().reservation_after_ms.saturating_mul(1000))
 }
 
-impl<'a> Keeper<'a> {
+impl<'a> Reserver<'a> {
     /// Of a plan that has placed and kept nothing yet.
-    pub fn new(state: &'a State, now_us: u64, tenures: &'a mut Tenures) -> Self {
+    pub fn new(state: &'a State, now_us: u64, availability: &'a mut AvailabilityCache) -> Self {
         Self {
             state,
             now_us,
-            tenures,
-            beside: BTreeMap::new(),
+            availability,
+            planned: BTreeMap::new(),
             counted: (0, 0),
         }
     }
@@ -93,14 +95,14 @@ impl<'a> Keeper<'a> {
     pub fn reserve(
         &mut self,
         run: &Run,
-        (demand, guaranteed): (&MemberDemand, bool),
+        (demand, guaranteed): (&RankDemand, bool),
         placed: &[Placement],
-        kept: &[Reservation],
-        is_offered: impl Fn(&NodeName) -> bool,
+        reserved: &[Reservation],
+        is_available: impl Fn(&NodeName) -> bool,
     ) -> Option<Reservation> {
-        self.count(placed, kept);
-        self.tenures.follow(self.state, demand, self.now_us);
-        let chosen = self.soonest(demand, run.spec.nodes as usize, is_offered)?;
+        self.record_plan(placed, reserved);
+        self.availability.refresh(self.state, demand, self.now_us);
+        let chosen = self.soonest(demand, run.spec.nodes as usize, is_available)?;
         let (start_us, ..) = *chosen.last()?;
         Some(Reservation {
             run: run.id,
@@ -108,7 +110,7 @@ impl<'a> Keeper<'a> {
             model: demand.only_model.clone(),
             start_us: (start_us != UNKNOWN_US).then_some(start_us),
             backfill_until_us: self.backfill_until_us(run, demand, &chosen),
-            members: chosen
+            ranks: chosen
                 .into_iter()
                 .map(|(_, _, name)| self.placement(demand, name))
                 .collect(),
@@ -116,34 +118,34 @@ impl<'a> Keeper<'a> {
     }
 
     /// Adds what the plan has placed and kept since the last look.
-    pub(crate) fn count(&mut self, placed: &[Placement], kept: &[Reservation]) {
-        let (placed_before, kept_before) = self.counted;
-        self.counted = (placed.len(), kept.len());
+    pub(crate) fn record_plan(&mut self, placed: &[Placement], reserved: &[Reservation]) {
+        let (placed_before, reserved_before) = self.counted;
+        self.counted = (placed.len(), reserved.len());
         for placement in placed.iter().skip(placed_before) {
             if let Some(run) = self.state.runs().get(&placement.run) {
                 let end_us = end_if_placed_us(run, self.now_us);
-                self.count_members(run, &placement.members, end_us);
+                self.record_ranks(run, &placement.members, end_us);
             }
         }
         // Who has a reservation before holds its devices from its start to its own end: until then they
         // are no use to anybody who wants them for good.
-        for kept in kept.iter().skip(kept_before) {
-            if let Some(run) = self.state.runs().get(&kept.run) {
-                let end_us = kept
+        for reserved in reserved.iter().skip(reserved_before) {
+            if let Some(run) = self.state.runs().get(&reserved.run) {
+                let end_us = reserved
                     .start_us
                     .map_or(UNKNOWN_US, |start_us| end_if_placed_us(run, start_us));
-                self.count_members(run, &kept.members, end_us);
+                self.record_ranks(run, &reserved.ranks, end_us);
             }
         }
     }
 
-    fn count_members(&mut self, run: &Run, members: &[MemberPlacement], end_us: u64) {
+    fn record_ranks(&mut self, run: &Run, ranks: &[RankPlacement], end_us: u64) {
         let demand = self.state.policy().demand(&run.spec);
-        for member in members {
-            if let Some(node) = self.state.nodes().get(&member.node) {
-                let holder = Holder::planned(node, &demand, member, end_us, self.now_us);
-                let beside = self.beside.entry(member.node.clone()).or_default();
-                beside.push(holder);
+        for rank in ranks {
+            if let Some(node) = self.state.nodes().get(&rank.node) {
+                let allocation = Allocation::planned(node, &demand, rank, end_us, self.now_us);
+                let planned = self.planned.entry(rank.node.clone()).or_default();
+                planned.push(allocation);
             }
         }
     }
@@ -151,34 +153,34 @@ impl<'a> Keeper<'a> {
     /// The nodes on which so many members start soonest, in that order.
     fn soonest(
         &self,
-        demand: &MemberDemand,
-        members: usize,
-        is_offered: impl Fn(&NodeName) -> bool,
+        demand: &RankDemand,
+        ranks: usize,
+        is_available: impl Fn(&NodeName) -> bool,
     ) -> Option<Vec<Candidate<'_>>> {
-        let (order, _) = self.tenures.last()?;
-        if members == 0 || order.len() < members {
+        let (order, _) = self.availability.last()?;
+        if ranks == 0 || order.len() < ranks {
             return None;
         }
-        let mut standing = order.soonest().peekable();
+        let mut cached = order.soonest().peekable();
         // Nodes that the plan has changed: they come free no sooner than without it, and are looked at
         // when it is their turn without it.
         let mut changed: BTreeSet<Candidate<'_>> = BTreeSet::new();
-        let mut chosen = Vec::with_capacity(members);
-        while chosen.len() < members {
+        let mut chosen = Vec::with_capacity(ranks);
+        while chosen.len() < ranks {
             let next =
-                match (standing.peek(), changed.first()) {
+                match (cached.peek(), changed.first()) {
                     (Some(unchanged), Some(first)) if first < unchanged => changed.pop_first(),
                     (None, _) => changed.pop_first(),
                     _ => {
-                        let candidate = standing.next()?;
+                        let candidate = cached.next()?;
                         let (_, _, name) = candidate;
-                        if !is_offered(name) {
+                        if !is_available(name) {
                             continue;
                         }
-                        if self.beside.contains_key(name) {
-                            let offer = self.offer_on(demand, name);
-                            changed.extend(offer.map(|offer| {
-                                (offer.start_us(self.now_us), offer.waits_milli, name)
+                        if self.planned.contains_key(name) {
+                            let slot = self.slot_on(demand, name);
+                            changed.extend(slot.map(|slot| {
+                                (slot.start_us(self.now_us), slot.blocking_milli, name)
                             }));
                             continue;
                         }
@@ -191,26 +193,26 @@ impl<'a> Keeper<'a> {
     }
 
     /// What a node offers beside what the plan has placed and kept there.
-    fn offer_on(&self, demand: &MemberDemand, name: &NodeName) -> Option<Offer> {
+    fn slot_on(&self, demand: &RankDemand, name: &NodeName) -> Option<Slot> {
         let node = self.state.nodes().get(name)?;
-        let (_, holders) = self.tenures.last()?;
-        let beside = self.beside.get(name).into_iter().flatten();
-        let holders = holders.get(name).into_iter().flatten().chain(beside);
-        offer(node, demand, holders, self.now_us)
+        let (_, allocations) = self.availability.last()?;
+        let planned = self.planned.get(name).into_iter().flatten();
+        let allocations = allocations.get(name).into_iter().flatten().chain(planned);
+        earliest_slot(node, demand, allocations, self.now_us)
     }
 
-    fn placement(&self, demand: &MemberDemand, name: &NodeName) -> MemberPlacement {
+    fn placement(&self, demand: &RankDemand, name: &NodeName) -> RankPlacement {
         let described = self.state.nodes().get(name);
-        let offer = self.offer_on(demand, name);
-        MemberPlacement {
+        let slot = self.slot_on(demand, name);
+        RankPlacement {
             node: name.clone(),
             devices: described
-                .zip(offer)
+                .zip(slot)
                 .into_iter()
-                .flat_map(|(node, offer)| {
+                .flat_map(|(node, slot)| {
                     let devices = &node.description.devices;
                     let id = |position: usize| devices[position].id.clone();
-                    offer.devices.into_iter().map(id)
+                    slot.devices.into_iter().map(id)
                 })
                 .collect(),
         }
@@ -219,19 +221,20 @@ impl<'a> Keeper<'a> {
     /// Until when others may use what is kept: as if only those were there who were when the wait
     /// grew too long. Where one of them has no known end, as long as anybody may wait before
     /// devices are kept.
-    fn backfill_until_us(&self, run: &Run, demand: &MemberDemand, chosen: &[Candidate<'_>]) -> u64 {
+    fn backfill_until_us(&self, run: &Run, demand: &RankDemand, chosen: &[Candidate<'_>]) -> u64 {
         let due_us = due_us(self.state, run);
         let mut until_us = self.now_us;
         for &(_, _, name) in chosen {
-            let Some((node, (_, holders))) = self.state.nodes().get(name).zip(self.tenures.last())
+            let Some((node, (_, allocations))) =
+                self.state.nodes().get(name).zip(self.availability.last())
             else {
                 continue;
             };
-            let holders = holders.get(name).into_iter().flatten();
-            let there_before = holders.filter(|holder| holder.placed_us < due_us);
+            let allocations = allocations.get(name).into_iter().flatten();
+            let earlier = allocations.filter(|allocation| allocation.placed_us < due_us);
             until_us = until_us.max(
-                offer(node, demand, there_before, self.now_us)
-                    .map_or(UNKNOWN_US, |offer| offer.start_us(self.now_us)),
+                earliest_slot(node, demand, earlier, self.now_us)
+                    .map_or(UNKNOWN_US, |slot| slot.start_us(self.now_us)),
             );
         }
         if until_us == UNKNOWN_US {
@@ -250,7 +253,7 @@ impl<'a> Keeper<'a> {
 fn end_if_placed_us(run: &Run, now_us: u64) -> u64 {
     run.spec.time_limit_ms.map_or(UNKNOWN_US, |limit_ms| {
         now_us
-            .saturating_add(BEYOND_LIMIT_US)
+            .saturating_add(LIMIT_OVERHEAD_US)
             .saturating_add(limit_ms.saturating_mul(1000))
     })
 }

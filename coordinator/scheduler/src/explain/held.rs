@@ -1,31 +1,31 @@
 //! Why a run is held: what it waits for that is no matter of devices.
 
-use super::waiting::{Tier, Waiting};
+use super::waiting::{WaitKind, WaitReason};
 use coordinator_core::arrays::Array;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
-use platform_spec::{Condition, Dependency, Submission, WorkloadSpec};
+use platform_spec::{Dependency, DependencyCondition, Submission, WorkloadSpec};
 
 /// Named in the one sentence at most; the reasons name every one.
-const MOST_NAMED: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// What a held run waits for: its turn in its array, or what it follows.
-pub fn explain(state: &State, run: &Run) -> Option<Waiting> {
-    let turn = run
+pub fn explain(state: &State, run: &Run) -> Option<WaitReason> {
+    let limited = run
         .element
         .as_ref()
         .and_then(|element| state.arrays().get(&element.array))
-        .filter(|array| !state.is_array_following(array))
-        .and_then(|array| explain_turn(state, array, run));
-    turn.or_else(|| explain_spec(state, &run.spec))
+        .filter(|array| !state.array_awaits_dependencies(array))
+        .and_then(|array| explain_array_limit(state, array, run));
+    limited.or_else(|| explain_spec(state, &run.spec))
 }
 
-fn explain_turn(state: &State, array: &Array, run: &Run) -> Option<Waiting> {
-    let line = state.array_line(array.id)?;
-    let most = array.most_alive?;
+fn explain_array_limit(state: &State, array: &Array, run: &Run) -> Option<WaitReason> {
+    let queue = state.array_progress(array.id)?;
+    let max = array.most_alive?;
     let alive = state.active_elements(array).count();
-    let queued = (line.released() as usize).saturating_sub(alive);
-    let before = line.held().range(..run.id).count();
+    let queued = (queue.released() as usize).saturating_sub(alive);
+    let before = queue.held().range(..run.id).count();
     let mut reasons = Vec::new();
     if queued > 0 {
         reasons.push(format!("{queued} of its array are queued and go first"));
@@ -33,9 +33,9 @@ fn explain_turn(state: &State, array: &Array, run: &Run) -> Option<Waiting> {
     if before > 0 {
         reasons.push(format!("{before} of its array are held before it"));
     }
-    Some(Waiting {
-        tier: Tier::Held,
-        summary: format!("{alive} of {most} of its array run"),
+    Some(WaitReason {
+        tier: WaitKind::Held,
+        summary: format!("{alive} of {max} of its array run"),
         reasons,
         hint: Some(format!(
             "see them with: platform runs list --array {}",
@@ -45,27 +45,32 @@ fn explain_turn(state: &State, array: &Array, run: &Run) -> Option<Waiting> {
 }
 
 /// What a run with this spec follows and waits for, when it does.
-pub fn explain_spec(state: &State, spec: &WorkloadSpec) -> Option<Waiting> {
-    let awaited: Vec<Dependency> = state.awaited_by(spec).collect();
-    let first = awaited.first()?;
-    let named: Vec<String> = awaited
+pub fn explain_spec(state: &State, spec: &WorkloadSpec) -> Option<WaitReason> {
+    let unmet: Vec<Dependency> = state.unmet_dependencies(spec).collect();
+    let first = unmet.first()?;
+    let named: Vec<String> = unmet
         .iter()
-        .take(MOST_NAMED)
+        .take(MAX_LISTED)
         .map(|dependency| match dependency.condition {
-            Condition::Ok => format!("{} has succeeded", dependency.before),
-            Condition::Any => format!("{} has ended", dependency.before),
+            DependencyCondition::Ok => format!("{} has succeeded", dependency.before),
+            DependencyCondition::Any => format!("{} has ended", dependency.before),
         })
         .collect();
-    let more = match awaited.len() - named.len() {
+    let more = match unmet.len() - named.len() {
         0 => String::new(),
         more => format!(", and {more} more"),
     };
-    Some(Waiting {
-        tier: Tier::Held,
+    Some(WaitReason {
+        tier: WaitKind::Held,
         summary: format!("starts once {}{more}", named.join(" and ")),
-        reasons: awaited
+        reasons: unmet
             .iter()
-            .map(|dependency| format!("{dependency} {}", progress(state, dependency.before)))
+            .map(|dependency| {
+                format!(
+                    "{dependency} {}",
+                    describe_progress(state, dependency.before)
+                )
+            })
             .collect(),
         hint: Some(match first.before {
             Submission::Run(run) => {
@@ -79,7 +84,7 @@ pub fn explain_spec(state: &State, spec: &WorkloadSpec) -> Option<Waiting> {
 }
 
 /// How far it is, in words.
-fn progress(state: &State, before: Submission) -> String {
+fn describe_progress(state: &State, before: Submission) -> String {
     match before {
         Submission::Run(run) => state.runs().get(&run).map_or_else(String::new, |run| {
             let now = match run.phase {
@@ -93,9 +98,9 @@ fn progress(state: &State, before: Submission) -> String {
         Submission::Array(array) => state
             .arrays()
             .get(&array)
-            .zip(state.array_line(array))
-            .map_or_else(String::new, |(array, line)| {
-                let ended = line.succeeded() + line.failed() + line.cancelled();
+            .zip(state.array_progress(array))
+            .map_or_else(String::new, |(array, queue)| {
+                let ended = queue.succeeded() + queue.failed() + queue.cancelled();
                 format!("has {ended} of {} elements ended", array.size)
             }),
     }

@@ -1,16 +1,16 @@
 //! Why a run waits for nodes that have yet to join: there is none at all, or none that could ever hold it.
 
-use super::waiting::{Tier, Waiting};
-use coordinator_admission::{Refusal, runs};
+use super::waiting::{WaitKind, WaitReason};
+use coordinator_admission::{Rejection, runs};
 use coordinator_core::state::State;
 use platform_spec::{TenantName, WorkloadSpec};
 
 /// What a waiting run with this resolved spec lacks that no end of another run will bring. Looks at makes of nodes and
 /// not at each node, so that a list of runs can say it of every one.
-pub fn explain(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Option<Waiting> {
+pub fn explain(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Option<WaitReason> {
     if state.nodes().is_empty() {
-        return Some(Waiting {
-            tier: Tier::WaitingForNodes,
+        return Some(WaitReason {
+            tier: WaitKind::WaitingForNodes,
             summary: "no node has joined yet".to_owned(),
             reasons: Vec::new(),
             hint: Some(if state.cluster().coordinators.is_empty() {
@@ -21,21 +21,21 @@ pub fn explain(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Optio
             }),
         });
     }
-    let around = state.surroundings(tenant).ok()?;
-    let refusals = spec
+    let context = state.admission_context(tenant).ok()?;
+    let rejections = spec
         .pools()
-        .map(|pool| runs::never_fits(around, &spec.in_pool(pool)));
+        .map(|pool| runs::never_fits(context, &spec.in_pool(pool)));
     // One pool that could hold it is enough.
-    let refusals: Vec<Refusal> = refusals.collect::<Option<_>>()?;
-    let refusal = refusals.into_iter().next()?;
-    let advice = match (refusal.allowed, refusal.hint) {
+    let rejections: Vec<Rejection> = rejections.collect::<Option<_>>()?;
+    let rejection = rejections.into_iter().next()?;
+    let advice = match (rejection.allowed, rejection.hint) {
         (Some(allowed), _) => format!("; allowed: {allowed}"),
         (None, Some(hint)) => format!("; {hint}"),
         (None, None) => String::new(),
     };
-    Some(Waiting {
-        tier: Tier::WaitingForNodes,
-        summary: format!("no node here could ever hold it: {}", refusal.message),
+    Some(WaitReason {
+        tier: WaitKind::WaitingForNodes,
+        summary: format!("no node here could ever hold it: {}", rejection.message),
         reasons: Vec::new(),
         hint: Some(format!(
             "add a node that can, or stop it and submit it again{advice}"

@@ -9,4 +9,4 @@ mod reserved;
 mod waiting;
 
 pub use reasons::{explain, explain_spec, held, pool_with_room};
-pub use waiting::{Tier, Waiting};
+pub use waiting::{WaitKind, WaitReason};

@@ -10,9 +10,9 @@ const US_PER_GPU_HOUR_MILLI: u128 = 1000 * 3_600 * 1_000_000;
 
 /// The order of its pool and this run's standing in it, in one sentence; absent where runs go as they
 /// were submitted, for then their number is all there is to say.
-pub fn of_its_tenants(state: &State, run: &Run) -> Option<String> {
+pub fn describe(state: &State, run: &Run) -> Option<String> {
     let pool = state.pools().get(run.spec.pool.as_ref()?)?;
-    let place = state.queues().place(run.id)?;
+    let place = state.queues().position(run.id)?;
     if pool.order == PoolOrder::Fifo {
         return None;
     }
@@ -23,7 +23,7 @@ pub fn of_its_tenants(state: &State, run: &Run) -> Option<String> {
             decision_duration_ms(pool.age_bound_ms)
         ));
     }
-    let standing = match (pool.order, run.predicted_ms) {
+    let position = match (pool.order, run.predicted_ms) {
         (PoolOrder::LeastAttained, _) => {
             let attained = run.attained_gpu_milli_us();
             format!(
@@ -41,7 +41,7 @@ pub fn of_its_tenants(state: &State, run: &Run) -> Option<String> {
         ),
     };
     Some(format!(
-        "{standing}; it goes first once it has waited for {}",
+        "{position}; it goes first once it has waited for {}",
         decision_duration_ms(state.overdue_after_ms(run, pool))
     ))
 }

@@ -1,32 +1,35 @@
 //! Why a run waits: its tier, the counts of nodes by what they lack, and what would help.
 
-use super::waiting::{Tier, Waiting};
+use super::waiting::{WaitKind, WaitReason};
 use super::{fallback_pools, missing_nodes, order, reserved};
 use crate::fit::explain_now;
 use coordinator_admission::gpus;
-use coordinator_admission::quotas::{self, Meter, Standing};
-use coordinator_admission::runs::{Shortfall, least_memory_mib};
+use coordinator_admission::quotas::{self, QuotaDimension, QuotaStatus};
+use coordinator_admission::runs::{Shortfall, min_memory_mib};
 use coordinator_core::nodes::Node;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
-use platform_spec::{MemberDemand, PoolName, TenantName, WorkloadSpec};
+use platform_spec::{PoolName, RankDemand, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 
 /// Why this run waits.
-pub fn explain(state: &State, run: &Run) -> Waiting {
+pub fn explain(state: &State, run: &Run) -> WaitReason {
     if run.phase == RunPhase::Held
         && let Some(held) = super::held::explain(state, run)
     {
         return held;
     }
     if run.phase != RunPhase::Queued {
-        let (summary, hint) = match (run.phase == RunPhase::Active, cut_off(state, run)) {
+        let (summary, hint) = match (
+            run.phase == RunPhase::Active,
+            explain_unreachable(state, run),
+        ) {
             (true, Some((summary, hint))) => (summary, Some(hint)),
             (true, None) => ("it holds its devices".to_owned(), None),
             (false, _) => ("it has ended".to_owned(), None),
         };
-        return Waiting {
-            tier: Tier::NotWaiting,
+        return WaitReason {
+            tier: WaitKind::NotWaiting,
             summary,
             reasons: Vec::new(),
             hint,
@@ -35,22 +38,22 @@ pub fn explain(state: &State, run: &Run) -> Waiting {
     if let Some(waiting) = held(state, run, state.time_us()) {
         return waiting;
     }
-    let giving_way: Vec<String> = state
+    let victims: Vec<String> = state
         .stopping_runs()
         .filter(|other| {
             let reason = other.stop_reason();
-            let claimant = reason.and_then(|reason| state.waiting_claimant(reason));
-            claimant.is_some_and(|claimant| claimant.id == run.id)
+            let preemptor = reason.and_then(|reason| state.waiting_preemptor(reason));
+            preemptor.is_some_and(|preemptor| preemptor.id == run.id)
         })
         .map(|other| other.id.to_string())
         .collect();
-    if !giving_way.is_empty() {
-        return Waiting {
-            tier: Tier::WaitingForPreempted,
+    if !victims.is_empty() {
+        return WaitReason {
+            tier: WaitKind::WaitingForPreempted,
             summary: format!(
                 "{} {} stopped for it and has its grace to save what it has",
-                giving_way.join(", "),
-                if giving_way.len() == 1 { "is" } else { "are" }
+                victims.join(", "),
+                if victims.len() == 1 { "is" } else { "are" }
             ),
             reasons: match &run.spec.pool {
                 Some(pool) if !run.spec.fallback_pools.is_empty() => vec![format!(
@@ -62,19 +65,19 @@ pub fn explain(state: &State, run: &Run) -> Waiting {
         };
     }
     let mut waiting = explain_spec(state, &run.spec, &run.tenant);
-    waiting.reasons.extend(order::of_its_tenants(state, run));
+    waiting.reasons.extend(order::describe(state, run));
     if matches!(
         waiting.tier,
-        Tier::WaitingForCapacity | Tier::WaitingForGang
+        WaitKind::WaitingForCapacity | WaitKind::WaitingForGang
     ) {
-        waiting.reasons.extend(owed(state, run));
+        waiting.reasons.extend(describe_victims(state, run));
     }
     reserved::explain(state, run, waiting)
 }
 
 /// That a live run is on a node which is cut off, where it was told to go on, and what would help.
-fn cut_off(state: &State, run: &Run) -> Option<(String, String)> {
-    let node = state.kept_on(run).next()?;
+fn explain_unreachable(state: &State, run: &Run) -> Option<(String, String)> {
+    let node = state.lost_nodes_of(run).next()?;
     let summary = format!(
         "node {node} is not heard; the run was told to go on there, and starts nowhere else meanwhile"
     );
@@ -84,8 +87,8 @@ fn cut_off(state: &State, run: &Run) -> Option<(String, String)> {
 
 /// What a run is held for, as of a time that the state may not have seen yet; `None` when it is not
 /// held.
-pub fn held(state: &State, run: &Run, now_us: u64) -> Option<Waiting> {
-    let words = run.held_words(now_us).filter(|_| state.is_held(run))?;
+pub fn held(state: &State, run: &Run, now_us: u64) -> Option<WaitReason> {
+    let reason = run.describe_hold(now_us).filter(|_| state.is_held(run))?;
     let hint = match run.awaited_nodes().first() {
         Some(node) => format!("to start it elsewhere now: platform nodes give-up {node}"),
         None => format!(
@@ -93,27 +96,27 @@ pub fn held(state: &State, run: &Run, now_us: u64) -> Option<Waiting> {
             run.id, run.id
         ),
     };
-    Some(Waiting {
-        tier: Tier::Held,
-        summary: format!("held: {words}"),
+    Some(WaitReason {
+        tier: WaitKind::Held,
+        summary: format!("held: {reason}"),
         reasons: Vec::new(),
         hint: Some(hint),
     })
 }
 
 /// Who holds what this run may take, named until a few.
-fn owed(state: &State, run: &Run) -> Option<String> {
-    const MOST_NAMED: usize = 5;
+fn describe_victims(state: &State, run: &Run) -> Option<String> {
+    const MAX_LISTED: usize = 5;
     let holders: Vec<&Run> = state
         .active_runs()
-        .filter(|holder| state.claim_on(run, holder).is_some())
+        .filter(|holder| state.preemption_reason(run, holder).is_some())
         .collect();
     if holders.is_empty() {
         return None;
     }
     let named: Vec<String> = holders
         .iter()
-        .take(MOST_NAMED)
+        .take(MAX_LISTED)
         .map(|holder| holder.id.to_string())
         .collect();
     let more = match holders.len() - named.len() {
@@ -129,32 +132,32 @@ fn owed(state: &State, run: &Run) -> Option<String> {
 
 /// The ways in which the lines let a run start now; where none does, which line keeps it from the first
 /// that it was to be tried in.
-fn open_ways(
+fn allowed_variants(
     state: &State,
     spec: &WorkloadSpec,
     tenant: &TenantName,
     pool: &PoolName,
-) -> Result<Vec<MemberDemand>, Waiting> {
-    let mut open = Vec::new();
-    let mut closed: Option<Waiting> = None;
-    for way in state.ways(spec) {
+) -> Result<Vec<RankDemand>, WaitReason> {
+    let mut allowed = Vec::new();
+    let mut blocked: Option<WaitReason> = None;
+    for variant in state.demand_variants(spec) {
         let waits = state
-            .meters(pool, &way)
-            .find_map(|meter| quota_wait(state, spec, tenant, meter));
+            .dimensions(pool, &variant)
+            .find_map(|dimension| quota_wait(state, spec, tenant, dimension));
         match waits {
-            None => open.push(way),
-            Some(waiting) => match &mut closed {
+            None => allowed.push(variant),
+            Some(waiting) => match &mut blocked {
                 Some(first) if first.summary != waiting.summary => {
                     first.reasons.push(waiting.summary);
                 }
                 Some(_) => {}
-                None => closed = Some(waiting),
+                None => blocked = Some(waiting),
             },
         }
     }
-    match closed {
-        Some(waiting) if open.is_empty() => Err(waiting),
-        _ => Ok(open),
+    match blocked {
+        Some(waiting) if allowed.is_empty() => Err(waiting),
+        _ => Ok(allowed),
     }
 }
 
@@ -162,60 +165,65 @@ fn quota_wait(
     state: &State,
     spec: &WorkloadSpec,
     tenant: &TenantName,
-    meter: Meter<'_>,
-) -> Option<Waiting> {
-    let asked = spec.gpu_milli();
-    let used = |name: &TenantName| state.used_on(name, meter);
-    let (tier, summary, hint) = match quotas::standing(state.tenants(), meter, tenant, asked, used)
-    {
-        Standing::Guaranteed => return None,
-        Standing::OverLimit {
-            tenant: above,
+    dimension: QuotaDimension<'_>,
+) -> Option<WaitReason> {
+    let requested = spec.gpu_milli();
+    let used = |name: &TenantName| state.used_on(name, dimension);
+    let (tier, summary, hint) = match quotas::quota_status(
+        state.tenants(),
+        dimension,
+        tenant,
+        requested,
+        used,
+    ) {
+        QuotaStatus::Guaranteed => return None,
+        QuotaStatus::OverLimit {
+            tenant: ancestor,
             used_milli,
             limit_milli,
         } => (
-            Tier::OverLimit,
+            WaitKind::OverLimit,
             format!(
-                "tenant {above} holds {} of its limit of {} GPUs {meter}, and this run asks for {}",
+                "tenant {ancestor} holds {} of its limit of {} GPUs {dimension}, and this run asks for {}",
                 gpus(used_milli),
                 gpus(limit_milli),
-                gpus(asked)
+                gpus(requested)
             ),
             format!(
-                "wait for its runs to end, or raise the limit: platform quotas set {above} {} --gpus N --limit M",
-                meter.flags()
+                "wait for its runs to end, or raise the limit: platform quotas set {ancestor} {} --gpus N --limit M",
+                dimension.flags()
             ),
         ),
-        Standing::Borrows { milli, .. } if !spec.preemptible => (
-            Tier::OverQuota,
+        QuotaStatus::Borrows { milli, .. } if !spec.preemptible => (
+            WaitKind::OverQuota,
             format!(
-                "it would borrow {} GPUs {meter}, and a run that may not be preempted borrows nothing",
+                "it would borrow {} GPUs {dimension}, and a run that may not be preempted borrows nothing",
                 gpus(milli)
             ),
             "wait for runs of your tenant to end, or submit it without --no-preempt".to_owned(),
         ),
-        Standing::Borrows { milli, .. } => {
-            let kept = quotas::kept_from_milli(state.tenants(), meter, tenant, used);
-            let idle = state.idle_on(meter);
-            if kept == 0 || asked.saturating_add(kept) <= idle {
+        QuotaStatus::Borrows { milli, .. } => {
+            let reserved = quotas::withheld_milli(state.tenants(), dimension, tenant, used);
+            let idle = state.idle_on(dimension);
+            if reserved == 0 || requested.saturating_add(reserved) <= idle {
                 return None;
             }
             (
-                Tier::OverQuota,
+                WaitKind::OverQuota,
                 format!(
-                    "it would borrow {} GPUs {meter}: {} are idle, and {} of them are not lent",
+                    "it would borrow {} GPUs {dimension}: {} are idle, and {} of them are not lent",
                     gpus(milli),
                     gpus(idle),
-                    gpus(kept.min(idle))
+                    gpus(reserved.min(idle))
                 ),
                 format!(
                     "wait for runs of your tenant to end, or see who lends what: platform quotas list --pool {}",
-                    meter.pool
+                    dimension.pool
                 ),
             )
         }
     };
-    Some(Waiting {
+    Some(WaitReason {
         tier,
         summary,
         reasons: Vec::new(),
@@ -225,15 +233,15 @@ fn quota_wait(
 
 /// Whether a node has room in one of these ways, and counts it for each in which it has; if in none, what
 /// the one that comes closest lacks.
-fn fits_one_way(
+fn fits_any_variant(
     node: &Node,
-    ways: &[MemberDemand],
+    variants: &[RankDemand],
     fitting: &mut [usize],
 ) -> Result<(), Shortfall> {
     let mut closest: Option<Shortfall> = None;
     let mut fits = false;
-    for (way, fitting) in ways.iter().zip(fitting) {
-        match explain_now(node, way) {
+    for (variant, fitting) in variants.iter().zip(fitting) {
+        match explain_now(node, variant) {
             Ok(()) => {
                 *fitting += 1;
                 fits = true;
@@ -248,25 +256,25 @@ fn fits_one_way(
 }
 
 /// Why a run with this resolved spec would wait if it were queued now.
-pub fn explain_spec(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Waiting {
+pub fn explain_spec(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> WaitReason {
     if let Some(held) = super::held::explain_spec(state, spec) {
         return held;
     }
-    if let Some(refusal) = state.stopped_by(tenant, spec) {
-        return Waiting {
-            tier: Tier::OverBudget,
-            summary: refusal.message,
+    if let Some(rejection) = state.budget_rejection(tenant, spec) {
+        return WaitReason {
+            tier: WaitKind::OverBudget,
+            summary: rejection.message,
             reasons: Vec::new(),
-            hint: refusal.hint,
+            hint: rejection.hint,
         };
     }
     let others = spec.fallback_pools.iter().map(|pool| {
-        let there = explain_in_its_pool(state, &spec.in_pool(pool), tenant);
-        (pool, there)
+        let reason = explain_in_pool(state, &spec.in_pool(pool), tenant);
+        (pool, reason)
     });
-    let waiting = fallback_pools::joined(explain_in_its_pool(state, spec, tenant), others);
+    let waiting = fallback_pools::combine(explain_in_pool(state, spec, tenant), others);
     match missing_nodes::explain(state, spec, tenant) {
-        Some(absent) if waiting.tier != Tier::NextPlan => Waiting {
+        Some(absent) if waiting.tier != WaitKind::NextPlan => WaitReason {
             reasons: waiting.reasons,
             ..absent
         },
@@ -281,26 +289,29 @@ pub fn pool_with_room<'a>(
     tenant: &TenantName,
 ) -> Option<&'a PoolName> {
     spec.pools()
-        .find(|pool| explain_in_its_pool(state, &spec.in_pool(pool), tenant).tier == Tier::NextPlan)
+        .find(|pool| explain_in_pool(state, &spec.in_pool(pool), tenant).tier == WaitKind::NextPlan)
 }
 
 /// The same of the first of its pools alone, where nothing but quota and room can hold it up.
-fn explain_in_its_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Waiting {
+fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> WaitReason {
     let pool = spec.pool.clone().unwrap_or_else(PoolName::default_pool);
-    let ways = match open_ways(state, spec, tenant, &pool) {
-        Ok(ways) => ways,
+    let variants = match allowed_variants(state, spec, tenant, &pool) {
+        Ok(variants) => variants,
         Err(waiting) => return waiting,
     };
     let demand = state.policy().demand(spec);
     let nodes = state.nodes().values();
-    let of_pool = nodes.filter(|node| node.description.pool == pool);
+    let pool_nodes = nodes.filter(|node| node.description.pool == pool);
     if !state.policy().gpu_memory_cap_sums_mib.is_empty()
-        && let least_mib =
-            least_memory_mib(of_pool.map(|node| node.description.as_ref()), spec, &demand)
-        && let Some(summary) = state.over_memory_sum(spec, least_mib, |_| 0)
+        && let min_mib = min_memory_mib(
+            pool_nodes.map(|node| node.description.as_ref()),
+            spec,
+            &demand,
+        )
+        && let Some(summary) = state.exceeded_memory_cap(spec, min_mib, |_| 0)
     {
-        return Waiting {
-            tier: Tier::OverCap,
+        return WaitReason {
+            tier: WaitKind::OverCap,
             summary,
             reasons: Vec::new(),
             hint: Some(
@@ -310,7 +321,7 @@ fn explain_in_its_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) 
     }
     let mut counts: BTreeMap<Shortfall, usize> = BTreeMap::new();
     // Members of a gang are all on one model where quota is stated by model: the best of them counts.
-    let mut fitting_by_way = vec![0_usize; ways.len()];
+    let mut fitting_by_variant = vec![0_usize; variants.len()];
     let mut total = 0_usize;
     for node in state
         .nodes()
@@ -319,7 +330,7 @@ fn explain_in_its_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) 
     {
         total += 1;
         let verdict = if node.is_ready() {
-            fits_one_way(node, &ways, &mut fitting_by_way)
+            fits_any_variant(node, &variants, &mut fitting_by_variant)
         } else {
             Err(Shortfall::NotReady)
         };
@@ -328,11 +339,11 @@ fn explain_in_its_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) 
             Err(shortfall) => *counts.entry(shortfall).or_default() += 1,
         }
     }
-    let fitting = fitting_by_way.into_iter().max().unwrap_or(0);
+    let fitting = fitting_by_variant.into_iter().max().unwrap_or(0);
     let not_ready = counts.get(&Shortfall::NotReady).copied().unwrap_or(0);
     let mut reasons: Vec<String> = counts
         .iter()
-        .map(|(shortfall, count)| format!("{count} of {total} nodes: {}", shortfall.words()))
+        .map(|(shortfall, count)| format!("{count} of {total} nodes: {}", shortfall.description()))
         .collect();
     if counts.contains_key(&Shortfall::DriverReserve) {
         reasons.push(format!(
@@ -340,11 +351,11 @@ fn explain_in_its_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) 
             demand.gpu_memory_reserve_mib
         ));
     }
-    let of_pool = state
+    let pool_nodes = state
         .nodes()
         .values()
         .filter(|node| node.description.pool == pool);
-    let withheld = of_pool.filter(|node| node.devices.iter().any(|grants| grants.is_withheld));
+    let withheld = pool_nodes.filter(|node| node.devices.iter().any(|grants| grants.is_withheld));
     if let Some(node) = withheld.clone().next().filter(|_| demand.devices > 0) {
         reasons.push(format!(
             "{} nodes have GPUs that are withheld for a fault; see the first with: platform nodes show {}",
@@ -352,10 +363,10 @@ fn explain_in_its_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) 
             node.description.name
         ));
     }
-    let members = spec.nodes as usize;
-    if fitting >= members {
-        return Waiting {
-            tier: Tier::NextPlan,
+    let ranks = spec.nodes as usize;
+    if fitting >= ranks {
+        return WaitReason {
+            tier: WaitKind::NextPlan,
             summary: "room is free; the next plan places it, after the runs ahead".to_owned(),
             reasons,
             hint: None,
@@ -363,12 +374,12 @@ fn explain_in_its_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) 
     }
     let (tier, summary) = if fitting > 0 {
         (
-            Tier::WaitingForGang,
-            format!("{fitting} of the {members} nodes it needs at once have room"),
+            WaitKind::WaitingForGang,
+            format!("{fitting} of the {ranks} nodes it needs at once have room"),
         )
     } else {
         (
-            Tier::WaitingForCapacity,
+            WaitKind::WaitingForCapacity,
             match demand.gpu_milli() {
                 _ if not_ready == total => format!("no node of pool {pool} is ready"),
                 0 => format!("no node of pool {pool} has room for it now"),
@@ -397,7 +408,7 @@ fn explain_in_its_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) 
             "see who holds them: platform runs list --state running; or another pool: platform pools list (this is {pool})"
         )
     };
-    Waiting {
+    WaitReason {
         tier,
         summary,
         reasons,

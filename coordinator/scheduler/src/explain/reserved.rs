@@ -1,7 +1,7 @@
 //! What a wait has to do with devices that are kept: those kept for the run itself, or room that is
 //! there and kept for another.
 
-use super::waiting::{Tier, Waiting};
+use super::waiting::{WaitKind, WaitReason};
 use crate::backfill::{self, Reservation};
 use crate::planner::plan;
 use coordinator_core::nodes::fits_now;
@@ -9,13 +9,13 @@ use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 
 /// Names of nodes in one sentence at most.
-const MOST_NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 /// Adds to why a run waits what the plan made now keeps, and for whom.
-pub fn explain(state: &State, run: &Run, mut waiting: Waiting) -> Waiting {
+pub fn explain(state: &State, run: &Run, mut waiting: WaitReason) -> WaitReason {
     if !matches!(
         waiting.tier,
-        Tier::WaitingForCapacity | Tier::WaitingForGang | Tier::NextPlan
+        WaitKind::WaitingForCapacity | WaitKind::WaitingForGang | WaitKind::NextPlan
     ) {
         return waiting;
     }
@@ -24,48 +24,52 @@ pub fn explain(state: &State, run: &Run, mut waiting: Waiting) -> Waiting {
     if plan.placements.iter().any(|placed| placed.run == run.id) {
         return waiting;
     }
-    if let Some(own) = plan.reservations.iter().find(|kept| kept.run == run.id) {
-        waiting
-            .reasons
-            .push(own_words(own, is_owed(state, run, now_us), now_us));
-        return waiting;
-    }
-    let Some(kept) = plan
+    if let Some(own) = plan
         .reservations
         .iter()
-        .find(|kept| is_in_the_way(state, kept, run))
+        .find(|reserved| reserved.run == run.id)
+    {
+        waiting
+            .reasons
+            .push(describe_own(own, is_reclaim(state, run, now_us), now_us));
+        return waiting;
+    }
+    let Some(reserved) = plan
+        .reservations
+        .iter()
+        .find(|reserved| blocks(state, reserved, run))
     else {
         return waiting;
     };
-    let holder = state.runs().get(&kept.run);
-    waiting
-        .reasons
-        .push(if holder.is_some_and(|run| is_owed(state, run, now_us)) {
+    let holder = state.runs().get(&reserved.run);
+    waiting.reasons.push(
+        if holder.is_some_and(|run| is_reclaim(state, run, now_us)) {
             format!(
                 "{} kept for {}, to which others give back what they borrow",
-                nodes(kept),
-                kept.run
+                nodes(reserved),
+                reserved.run
             )
         } else {
             format!(
                 "{} kept for {}, which has found no room for {} s",
-                nodes(kept),
-                kept.run,
-                waited_s(state, kept, now_us)
+                nodes(reserved),
+                reserved.run,
+                waited_s(state, reserved, now_us)
             )
-        });
-    if waiting.tier == Tier::NextPlan {
-        waiting.tier = Tier::WaitingForReserved;
-        waiting.summary = format!("the room that is free is kept for {}", kept.run);
-        waiting.hint = Some(match kept.longest_limit_ms(now_us) {
+        },
+    );
+    if waiting.tier == WaitKind::NextPlan {
+        waiting.tier = WaitKind::WaitingForReserved;
+        waiting.summary = format!("the room that is free is kept for {}", reserved.run);
+        waiting.hint = Some(match reserved.max_backfill_ms(now_us) {
             Some(limit_ms) => format!(
                 "what will be gone before {} starts may use it meanwhile: --time-limit {}s or less",
-                kept.run,
+                reserved.run,
                 limit_ms / 1000
             ),
             None => format!(
                 "it starts after {}: platform runs explain {}",
-                kept.run, kept.run
+                reserved.run, reserved.run
             ),
         });
     }
@@ -73,14 +77,14 @@ pub fn explain(state: &State, run: &Run, mut waiting: Waiting) -> Waiting {
 }
 
 /// Whether devices are kept for a run before it has waited for long: it is owed what others borrow.
-fn is_owed(state: &State, run: &Run, now_us: u64) -> bool {
+fn is_reclaim(state: &State, run: &Run, now_us: u64) -> bool {
     backfill::due_us(state, run) > now_us
 }
 
-fn own_words(own: &Reservation, is_owed: bool, now_us: u64) -> String {
+fn describe_own(own: &Reservation, is_reclaim: bool, now_us: u64) -> String {
     let nodes = nodes(own);
     match own.start_us {
-        Some(start_us) if is_owed => format!(
+        Some(start_us) if is_reclaim => format!(
             "{nodes} kept for it: it starts in {} s at the latest, as those who borrow there give way",
             start_us.saturating_sub(now_us).div_ceil(1_000_000)
         ),
@@ -95,15 +99,15 @@ fn own_words(own: &Reservation, is_owed: bool, now_us: u64) -> String {
 }
 
 /// `2 nodes (node-1, node-2) are`.
-fn nodes(kept: &Reservation) -> String {
-    let named: Vec<&str> = kept
-        .members
+fn nodes(reserved: &Reservation) -> String {
+    let named: Vec<&str> = reserved
+        .ranks
         .iter()
-        .take(MOST_NAMED)
-        .map(|member| member.node.as_str())
+        .take(MAX_LISTED)
+        .map(|rank| rank.node.as_str())
         .collect();
-    let count = kept.members.len();
-    let more = if count > MOST_NAMED { ", ..." } else { "" };
+    let count = reserved.ranks.len();
+    let more = if count > MAX_LISTED { ", ..." } else { "" };
     format!(
         "devices of {count} {} ({}{more}) are",
         if count == 1 { "node" } else { "nodes" },
@@ -111,18 +115,19 @@ fn nodes(kept: &Reservation) -> String {
     )
 }
 
-fn waited_s(state: &State, kept: &Reservation, now_us: u64) -> u64 {
-    state.runs().get(&kept.run).map_or(0, |run| {
-        now_us.saturating_sub(run.waits_since_us()) / 1_000_000
+fn waited_s(state: &State, reserved: &Reservation, now_us: u64) -> u64 {
+    state.runs().get(&reserved.run).map_or(0, |run| {
+        now_us.saturating_sub(run.waiting_since_us()) / 1_000_000
     })
 }
 
 /// Whether a run would fit on a node of which devices are kept, were it not for that.
-fn is_in_the_way(state: &State, kept: &Reservation, run: &Run) -> bool {
+fn blocks(state: &State, reserved: &Reservation, run: &Run) -> bool {
     let demand = state.policy().demand(&run.spec);
-    kept.members
+    reserved
+        .ranks
         .iter()
-        .filter_map(|member| state.nodes().get(&member.node))
+        .filter_map(|rank| state.nodes().get(&rank.node))
         .any(|node| {
             run.spec.pools().any(|pool| *pool == node.description.pool)
                 && fits_now(node, &demand).is_ok()

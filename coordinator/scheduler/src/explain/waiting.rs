@@ -2,7 +2,7 @@
 
 /// What kind of thing a run waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tier {
+pub enum WaitKind {
     /// It does not wait.
     NotWaiting,
     /// It waits for other runs or for a later time, not for devices.
@@ -29,7 +29,7 @@ pub enum Tier {
     NextPlan,
 }
 
-impl Tier {
+impl WaitKind {
     /// As the API says it.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -51,9 +51,9 @@ impl Tier {
 
 /// Why a run waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Waiting {
+pub struct WaitReason {
     /// What kind of thing it waits for.
-    pub tier: Tier,
+    pub tier: WaitKind,
     /// In one sentence.
     pub summary: String,
     /// `3 of 4 nodes: model mismatch`.
@@ -62,11 +62,11 @@ pub struct Waiting {
     pub hint: Option<String>,
 }
 
-impl Waiting {
+impl WaitReason {
     /// The same, for a run that the next plans are known to leave waiting.
     pub(crate) fn unplaced(mut self) -> Self {
-        if self.tier == Tier::NextPlan {
-            self.tier = Tier::WaitingForCapacity;
+        if self.tier == WaitKind::NextPlan {
+            self.tier = WaitKind::WaitingForCapacity;
             self.summary = "room is free, and runs ahead of it take it or have it kept".to_owned();
             self.hint = Some("see its position, or ask for less: below".to_owned());
         }

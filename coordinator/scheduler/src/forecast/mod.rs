@@ -7,7 +7,7 @@ mod start_time;
 mod suggestions;
 mod summary;
 
-pub use holders::Until;
-pub use preview::{Start, preempted_by, start_of};
+pub use holders::EndBound;
+pub use preview::{Start, predict_start, preempted_by};
 pub use start_time::{Durations, estimate};
-pub use summary::outlook;
+pub use summary::start_estimate;

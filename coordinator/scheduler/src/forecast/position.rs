@@ -1,9 +1,11 @@
 //! Where a run stands in the order in which a plan looks at those that wait.
 
-use crate::allocation::{Phase, PlannedUse, Turn};
+use crate::allocation::{Phase, PlannedUsage, ShareKey};
 use coordinator_admission::gpus;
-use coordinator_admission::quotas::{self, Meter, Standing, Tenant, tenant_and_above};
-use coordinator_core::queues::{Lines, QueuePlace};
+use coordinator_admission::quotas::{
+    self, QuotaDimension, QuotaStatus, Tenant, tenant_and_ancestors,
+};
+use coordinator_core::queues::{QueuePosition, ShapeQueues};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::estimates::Position;
@@ -14,19 +16,19 @@ pub fn of(state: &State, run: &Run) -> Option<Position> {
     let ahead = state.queues().ahead(run)?;
     let pool = run.spec.pool.as_ref()?;
     let (_, tenants) = state.queues().pools().find(|(name, _)| *name == pool)?;
-    let planned = PlannedUse::new(state, pool);
-    let own = turn_key(
+    let planned = PlannedUsage::new(state, pool);
+    let own = order_key(
         state,
         &planned,
         pool,
         &run.tenant,
         tenants.get(&run.tenant)?,
     )?;
-    let before: Vec<(TurnKey, &TenantName)> = tenants
+    let before: Vec<(OrderKey, &TenantName)> = tenants
         .iter()
         .filter(|(tenant, _)| **tenant != run.tenant)
-        .filter_map(|(tenant, lines)| {
-            Some((turn_key(state, &planned, pool, tenant, lines)?, tenant))
+        .filter_map(|(tenant, queues)| {
+            Some((order_key(state, &planned, pool, tenant, queues)?, tenant))
         })
         .filter(|(other, _)| *other < own)
         .collect();
@@ -35,28 +37,28 @@ pub fn of(state: &State, run: &Run) -> Option<Position> {
         waiting: tenants
             .get(&run.tenant)?
             .values()
-            .map(|line| line.len() as u64)
+            .map(|queue| queue.len() as u64)
             .sum(),
         turn: before.len() as u64 + 1,
         turns: tenants.len() as u64,
         why: before
             .iter()
             .max()
-            .map(|(key, tenant)| why_before(state, pool, (key.0, tenant), (own.0, &run.tenant))),
+            .map(|(key, tenant)| explain_order(state, pool, (key.0, tenant), (own.0, &run.tenant))),
     })
 }
 
-type TurnKey = (Rank, Turn, QueuePlace);
+type OrderKey = (QuotaTier, ShareKey, QueuePosition);
 
 /// In which phase of a plan a tenant's first run would start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum QuotaTier {
     Guaranteed,
     Borrows,
     OverLimit,
 }
 
-impl Rank {
+impl QuotaTier {
     fn phase(self) -> Phase {
         match self {
             Self::Guaranteed => Phase::Guaranteed,
@@ -67,29 +69,31 @@ impl Rank {
 
 /// Why one tenant goes before another, in one sentence: by what it is owed, or by what the branches of
 /// both hold, and held of late, where they part.
-fn why_before(
+fn explain_order(
     state: &State,
     pool: &PoolName,
-    (rank, first): (Rank, &TenantName),
-    (own_rank, own): (Rank, &TenantName),
+    (status, first): (QuotaTier, &TenantName),
+    (own_status, own): (QuotaTier, &TenantName),
 ) -> String {
-    if rank < own_rank {
-        return match rank {
-            Rank::Guaranteed => format!("{first} goes first: what it asks for is guaranteed to it"),
+    if status < own_status {
+        return match status {
+            QuotaTier::Guaranteed => {
+                format!("{first} goes first: what it asks for is guaranteed to it")
+            }
             _ => format!("{first} goes first: {own} is at its limit"),
         };
     }
     let path = |tenant| -> Vec<&Tenant> {
-        let mut path: Vec<&Tenant> = tenant_and_above(state.tenants(), tenant).collect();
+        let mut path: Vec<&Tenant> = tenant_and_ancestors(state.tenants(), tenant).collect();
         path.reverse();
         path
     };
     let (first_path, own_path) = (path(first), path(own));
-    let parts = first_path
+    let fork = first_path
         .iter()
         .zip(&own_path)
         .find(|(a, b)| a.name != b.name);
-    let Some((branch, own_branch)) = parts else {
+    let Some((branch, own_branch)) = fork else {
         return format!("{first} goes first: its run was submitted before");
     };
     let named = if branch.name == *first {
@@ -97,28 +101,28 @@ fn why_before(
     } else {
         format!("{first} of {}", branch.name)
     };
-    let phase = rank.phase();
+    let phase = status.phase();
     format!(
         "{named} goes first: {} {}, and {} {}",
         branch.name,
-        holds(state, pool, branch, phase),
+        describe_usage(state, pool, branch, phase),
         own_branch.name,
-        holds(state, pool, own_branch, phase)
+        describe_usage(state, pool, own_branch, phase)
     )
 }
 
 /// What decides the order of one branch of the tenant tree: within guarantees its use relative to its quota,
 /// otherwise its present and recent use, with the quota that is subtracted and the weight that divides it.
-fn holds(state: &State, pool: &PoolName, branch: &Tenant, phase: Phase) -> String {
-    let quota_milli = branch.quotas.get(pool).map_or(0, |line| line.quota_milli);
+fn describe_usage(state: &State, pool: &PoolName, branch: &Tenant, phase: Phase) -> String {
+    let quota_milli = branch.quotas.get(pool).map_or(0, |quota| quota.quota_milli);
     let held = state.used_milli(&branch.name, pool);
     if phase == Phase::Guaranteed && quota_milli > 0 {
         return format!("holds {} of its {} GPUs", gpus(held), gpus(quota_milli));
     }
-    let mut said = format!("holds {}", gpus(held));
+    let mut text = format!("holds {}", gpus(held));
     if state.policy().fair_share_half_life_ms > 0 {
         let recent = state.recent_milli(&branch.name, pool);
-        said.push_str(&format!(" and held {} of late", gpus(recent)));
+        text.push_str(&format!(" and held {} of late", gpus(recent)));
     }
     let own = [
         (quota_milli > 0).then(|| format!("quota {}", gpus(quota_milli))),
@@ -126,36 +130,36 @@ fn holds(state: &State, pool: &PoolName, branch: &Tenant, phase: Phase) -> Strin
     ];
     let own: Vec<String> = own.into_iter().flatten().collect();
     if !own.is_empty() {
-        said.push_str(&format!(" ({})", own.join(", ")));
+        text.push_str(&format!(" ({})", own.join(", ")));
     }
-    said
+    text
 }
 
 /// What tenants are ordered by: the phase in which their first run would start, their turn in it, and
 /// the run itself.
-fn turn_key(
+fn order_key(
     state: &State,
-    planned: &PlannedUse<'_>,
+    planned: &PlannedUsage<'_>,
     pool: &PoolName,
     tenant: &TenantName,
-    lines: &Lines,
-) -> Option<TurnKey> {
-    let first = lines.values().filter_map(|line| line.first()).min()?;
+    queues: &ShapeQueues,
+) -> Option<OrderKey> {
+    let first = queues.values().filter_map(|queue| queue.first()).min()?;
     let spec = &state.runs().get(&first.run())?.spec;
-    let asked = spec.gpu_milli();
-    let rank_on = |meter: Meter<'_>| {
-        let used = |name: &TenantName| state.used_on(name, meter);
-        match quotas::standing(state.tenants(), meter, tenant, asked, used) {
-            Standing::Guaranteed => Rank::Guaranteed,
-            Standing::Borrows { .. } => Rank::Borrows,
-            Standing::OverLimit { .. } => Rank::OverLimit,
+    let requested = spec.gpu_milli();
+    let status_on = |dimension: QuotaDimension<'_>| {
+        let used = |name: &TenantName| state.used_on(name, dimension);
+        match quotas::quota_status(state.tenants(), dimension, tenant, requested, used) {
+            QuotaStatus::Guaranteed => QuotaTier::Guaranteed,
+            QuotaStatus::Borrows { .. } => QuotaTier::Borrows,
+            QuotaStatus::OverLimit { .. } => QuotaTier::OverLimit,
         }
     };
     // The way in which it stands best, and of that the line that binds most.
-    let ways = state.ways(spec);
-    let ranks = ways
+    let variants = state.demand_variants(spec);
+    let statuses = variants
         .iter()
-        .filter_map(|way| state.meters(pool, way).map(rank_on).max());
-    let rank = ranks.min()?;
-    Some((rank, planned.turn(tenant, rank.phase()), *first))
+        .filter_map(|variant| state.dimensions(pool, variant).map(status_on).max());
+    let status = statuses.min()?;
+    Some((status, planned.share_key(tenant, status.phase()), *first))
 }

@@ -1,7 +1,7 @@
 //! What a change would do, found by doing it to a copy: the same commands, the same plans.
 
-use crate::dry_run::Trial;
-use crate::explain::{Waiting, explain};
+use crate::dry_run::DryRun;
+use crate::explain::{WaitReason, explain};
 use coordinator_core::commands::Command;
 use coordinator_core::placement::Preemption;
 use coordinator_core::runs::{EndKind, RunPhase};
@@ -10,7 +10,7 @@ use platform_spec::{PoolName, RunId};
 
 /// Plans looked ahead at most. A plan that stops anybody is followed by one that places who waited for
 /// it; a reader of a dry run wants the first rounds, not the week.
-const MOST_PLANS: usize = 64;
+const MAX_PLANS: usize = 64;
 
 /// What the next plans do with a queued run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,22 +18,22 @@ pub enum Start {
     /// They place it in this pool.
     Now(PoolName),
     /// They leave it waiting.
-    Later(Waiting),
+    Later(WaitReason),
 }
 
 /// Plans until a run is placed or nothing more is; `None` if the run does not exist. Free devices do not
 /// answer this: they may be reserved, or go to runs ahead of it.
-pub fn start_of(mut trial: Trial, id: RunId) -> Option<Start> {
-    for _ in 0..MAX_PLANS_BEFORE {
-        let plan = trial.place();
+pub fn predict_start(mut dry_run: DryRun, id: RunId) -> Option<Start> {
+    for _ in 0..MAX_BASELINE_PLANS {
+        let plan = dry_run.place();
         if plan.placements.is_empty() || plan.places(id) {
             break;
         }
     }
-    let run = trial.state().runs().get(&id)?;
+    let run = dry_run.state().runs().get(&id)?;
     Some(match run.phase {
         RunPhase::Active => Start::Now(run.last_pool()?.clone()),
-        _ => Start::Later(explain(trial.state(), run).unplaced()),
+        _ => Start::Later(explain(dry_run.state(), run).unplaced()),
     })
 }
 
@@ -42,37 +42,37 @@ pub fn start_of(mut trial: Trial, id: RunId) -> Option<Start> {
 ///
 /// Takes a copy, best a [`State::live_copy`], for it takes many plans to find out.
 pub fn preempted_by(state: State, now_us: u64, command: &Command) -> Vec<Preemption> {
-    let mut trial = Trial::new(state, now_us);
+    let mut dry_run = DryRun::new(state, now_us);
     // What would be stopped without the change is not of its making.
-    let without = settle(trial.clone());
-    if trial
+    let baseline = settle(dry_run.clone());
+    if dry_run
         .apply(command.clone())
         .iter()
         .any(|event| matches!(event, Event::Rejected { .. }))
     {
         return Vec::new();
     }
-    let mut with = settle(trial);
-    with.retain(|preemption| {
-        !without
+    let mut caused = settle(dry_run);
+    caused.retain(|preemption| {
+        !baseline
             .iter()
             .any(|other| (other.run, other.attempt) == (preemption.run, preemption.attempt))
     });
-    with
+    caused
 }
 
 /// Plans until a plan has nothing to say, and who was stopped on the way.
-fn settle(mut trial: Trial) -> Vec<Preemption> {
+fn settle(mut dry_run: DryRun) -> Vec<Preemption> {
     let mut stopped = Vec::new();
-    for _ in 0..MOST_PLANS {
-        let plan = trial.plan();
-        match plan.again_at_us {
-            Some(at_us) if plan.is_empty() && at_us > trial.now_us() => trial.advance_to(at_us),
+    for _ in 0..MAX_PLANS {
+        let plan = dry_run.plan();
+        match plan.replan_at_us {
+            Some(at_us) if plan.is_empty() && at_us > dry_run.now_us() => dry_run.advance_to(at_us),
             _ if plan.is_empty() => break,
             _ => {}
         }
         for preemption in &plan.preemptions {
-            trial.end(preemption.run, &EndKind::Stopped);
+            dry_run.end(preemption.run, &EndKind::Stopped);
         }
         stopped.extend(plan.preemptions);
     }
@@ -80,4 +80,4 @@ fn settle(mut trial: Trial) -> Vec<Preemption> {
 }
 
 /// Plans made to find out what would be placed anyway, before anything is changed.
-pub(super) const MAX_PLANS_BEFORE: usize = 8;
+pub(super) const MAX_BASELINE_PLANS: usize = 8;

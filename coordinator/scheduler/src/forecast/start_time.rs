@@ -5,33 +5,33 @@
 //! it ends as late as nine in ten. The truth mixes early and late ends, so the interval errs on the wide
 //! side. How many starts fall within theirs has not been measured, so nobody is told a probability.
 
-use super::holders::{Until, until};
-use crate::dry_run::Trial;
+use super::holders::{EndBound, end_bound};
+use crate::dry_run::DryRun;
 use coordinator_core::runs::{EndKind, Run, RunPhase};
 use coordinator_core::state::State;
-use platform_spec::estimates::Estimate;
+use platform_spec::estimates::StartInterval;
 use platform_spec::{RunId, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Ended runs looked at, newest first: weeks of a team's work, and a scan that takes no time.
-const MOST_ENDED: usize = 4096;
+const MAX_SAMPLED_RUNS: usize = 4096;
 /// Fewer say nothing about the next.
-const LEAST_SAMPLES: usize = 3;
+const MIN_SAMPLES: usize = 3;
 /// Plans made for each future. Where more runs end, several end at once.
-const MOST_PLANS: usize = 24;
+const MAX_PLANS: usize = 24;
 /// What a run that is told to stop is given to save what it has.
 const STOP_GRACE_US: u64 = 30_000_000;
 
 /// How long ended runs held their devices, by who submitted them and for what.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Durations {
-    of_likes: BTreeMap<(UserName, String), Vec<u64>>,
-    of_users: BTreeMap<UserName, Vec<u64>>,
+    by_workload: BTreeMap<(UserName, String), Vec<u64>>,
+    by_user: BTreeMap<UserName, Vec<u64>>,
 }
 
 /// Which future is played.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Future {
+enum Scenario {
     Early,
     Late,
 }
@@ -42,13 +42,13 @@ impl Durations {
     pub fn of(state: &State) -> Self {
         let mut durations = Self::default();
         let ended = state.runs().values().rev().filter(|run| run.is_ended());
-        for run in ended.take(MOST_ENDED) {
+        for run in ended.take(MAX_SAMPLED_RUNS) {
             durations.add(run);
         }
-        for samples in durations.of_likes.values_mut() {
+        for samples in durations.by_workload.values_mut() {
             samples.sort_unstable();
         }
-        for samples in durations.of_users.values_mut() {
+        for samples in durations.by_user.values_mut() {
             samples.sort_unstable();
         }
         durations
@@ -62,11 +62,11 @@ impl Durations {
             return;
         };
         let held_us = ended_us.saturating_sub(placed_us);
-        self.of_likes
-            .entry(likeness(run))
+        self.by_workload
+            .entry(workload_key(run))
             .or_default()
             .push(held_us);
-        self.of_users
+        self.by_user
             .entry(run.user.clone())
             .or_default()
             .push(held_us);
@@ -74,13 +74,13 @@ impl Durations {
 
     /// Of runs like this one, how long those lasted that lasted longer than `held_us`; `None` when too
     /// few are known.
-    fn beyond(&self, run: &Run, held_us: u64) -> Option<&[u64]> {
+    fn samples_above(&self, run: &Run, held_us: u64) -> Option<&[u64]> {
         let samples = self
-            .of_likes
-            .get(&likeness(run))
-            .filter(|samples| samples.len() >= LEAST_SAMPLES)
-            .or_else(|| self.of_users.get(&run.user))
-            .filter(|samples| samples.len() >= LEAST_SAMPLES)?;
+            .by_workload
+            .get(&workload_key(run))
+            .filter(|samples| samples.len() >= MIN_SAMPLES)
+            .or_else(|| self.by_user.get(&run.user))
+            .filter(|samples| samples.len() >= MIN_SAMPLES)?;
         let first = samples.partition_point(|sample| *sample <= held_us);
         Some(&samples[first..]).filter(|beyond| !beyond.is_empty())
     }
@@ -93,69 +93,74 @@ impl Durations {
         placed_us: u64,
         now_us: u64,
         limit_us: Option<u64>,
-        future: Future,
+        scenario: Scenario,
     ) -> Option<u64> {
         let held_us = now_us.saturating_sub(placed_us);
-        let sampled = self.beyond(run, held_us).map(|samples| {
+        let sampled = self.samples_above(run, held_us).map(|samples| {
             let last = samples.len() - 1;
-            placed_us.saturating_add(match future {
-                Future::Early => samples[last / 10],
-                Future::Late => samples[(last * 9).div_ceil(10)],
+            placed_us.saturating_add(match scenario {
+                Scenario::Early => samples[last / 10],
+                Scenario::Late => samples[(last * 9).div_ceil(10)],
             })
         });
-        let end_us = match (sampled, future) {
+        let end_us = match (sampled, scenario) {
             (Some(end_us), _) => Some(end_us.min(limit_us.unwrap_or(u64::MAX))),
-            (None, Future::Early) => Some(now_us),
-            (None, Future::Late) => limit_us,
+            (None, Scenario::Early) => Some(now_us),
+            (None, Scenario::Late) => limit_us,
         };
         end_us.map(|end_us| end_us.max(now_us))
     }
 }
 
-fn likeness(run: &Run) -> (UserName, String) {
-    let what = run.spec.model.as_ref().unwrap_or(&run.spec.name);
-    (run.user.clone(), what.clone())
+fn workload_key(run: &Run) -> (UserName, String) {
+    let name = run.spec.model.as_ref().unwrap_or(&run.spec.name);
+    (run.user.clone(), name.clone())
 }
 
 /// When a waiting run starts. Takes a copy of the state, best a [`State::live_copy`]; `None` when too
 /// little is known, or the run does not wait.
-pub fn estimate(state: State, durations: &Durations, id: RunId, now_us: u64) -> Option<Estimate> {
-    let latest_us = start_in(state.clone(), durations, id, now_us, Future::Late)?;
-    let earliest_us = start_in(state, durations, id, now_us, Future::Early)?;
-    Some(Estimate {
+pub fn estimate(
+    state: State,
+    durations: &Durations,
+    id: RunId,
+    now_us: u64,
+) -> Option<StartInterval> {
+    let latest_us = simulate_start(state.clone(), durations, id, now_us, Scenario::Late)?;
+    let earliest_us = simulate_start(state, durations, id, now_us, Scenario::Early)?;
+    Some(StartInterval {
         earliest_us: earliest_us.min(latest_us),
         latest_us,
     })
 }
 
 /// When the run starts in this future.
-fn start_in(
+fn simulate_start(
     state: State,
     durations: &Durations,
     id: RunId,
     now_us: u64,
-    future: Future,
+    scenario: Scenario,
 ) -> Option<u64> {
-    let mut trial = Trial::new(state, now_us);
-    let mut ends: BTreeSet<(u64, RunId, u32)> = trial
+    let mut dry_run = DryRun::new(state, now_us);
+    let mut ends: BTreeSet<(u64, RunId, u32)> = dry_run
         .state()
         .active_runs()
         .filter_map(|run| {
-            let at_us = end_us(run, durations, trial.now_us(), future)?;
+            let at_us = end_us(run, durations, dry_run.now_us(), scenario)?;
             Some((at_us, run.id, run.last_attempt()?.number))
         })
         .collect();
-    for plans_made in 0..MOST_PLANS {
-        let plan = trial.plan();
+    for plans_made in 0..MAX_PLANS {
+        let plan = dry_run.plan();
         for preemption in &plan.preemptions {
-            trial.end(preemption.run, &EndKind::Stopped);
+            dry_run.end(preemption.run, &EndKind::Stopped);
         }
         for placement in &plan.placements {
             if placement.run == id {
-                return Some(trial.now_us());
+                return Some(dry_run.now_us());
             }
-            let run = trial.state().runs().get(&placement.run)?;
-            if let Some(at_us) = end_us(run, durations, trial.now_us(), future) {
+            let run = dry_run.state().runs().get(&placement.run)?;
+            if let Some(at_us) = end_us(run, durations, dry_run.now_us(), scenario) {
                 ends.insert((at_us, placement.run, placement.attempt));
             }
         }
@@ -163,54 +168,54 @@ fn start_in(
             continue;
         }
         // What is left is spread over the plans that are left; the last sees them all.
-        let at_once = ends.len().div_ceil((MOST_PLANS - 1 - plans_made).max(1));
-        let again_us = plan.again_at_us.filter(|at_us| *at_us > trial.now_us());
-        match (ends.first(), again_us) {
-            (Some((end_us, ..)), Some(again_us)) if again_us < *end_us => {
-                trial.advance_to(again_us);
+        let batch_size = ends.len().div_ceil((MAX_PLANS - 1 - plans_made).max(1));
+        let replan_us = plan.replan_at_us.filter(|at_us| *at_us > dry_run.now_us());
+        match (ends.first(), replan_us) {
+            (Some((end_us, ..)), Some(replan_us)) if replan_us < *end_us => {
+                dry_run.advance_to(replan_us);
             }
             (Some(_), _) => {
-                for _ in 0..at_once {
+                for _ in 0..batch_size {
                     let Some((at_us, run, attempt)) = ends.pop_first() else {
                         break;
                     };
-                    trial.advance_to(at_us);
-                    end_if_active(&mut trial, run, attempt);
+                    dry_run.advance_to(at_us);
+                    end_if_active(&mut dry_run, run, attempt);
                 }
             }
-            (None, Some(again_us)) => trial.advance_to(again_us),
+            (None, Some(replan_us)) => dry_run.advance_to(replan_us),
             (None, None) => return None,
         }
     }
     None
 }
 
-fn end_if_active(trial: &mut Trial, id: RunId, attempt: u32) {
-    let is_active = trial.state().runs().get(&id).is_some_and(|run| {
+fn end_if_active(dry_run: &mut DryRun, id: RunId, attempt: u32) {
+    let is_active = dry_run.state().runs().get(&id).is_some_and(|run| {
         run.phase == RunPhase::Active
             && run
                 .last_attempt()
                 .is_some_and(|last| last.number == attempt)
     });
     if is_active {
-        trial.end(id, &EndKind::Exited { code: 0 });
+        dry_run.end(id, &EndKind::Exited { code: 0 });
     }
 }
 
 /// When a live run ends in this future.
-fn end_us(run: &Run, durations: &Durations, now_us: u64, future: Future) -> Option<u64> {
+fn end_us(run: &Run, durations: &Durations, now_us: u64, scenario: Scenario) -> Option<u64> {
     let placed_us = run.last_attempt()?.placed_us;
-    let limit_us = match until(run) {
-        Until::Stopping => {
-            let grace_us = match future {
-                Future::Early => 0,
-                Future::Late => STOP_GRACE_US + run.stop_warning_ms() * 1000,
+    let limit_us = match end_bound(run) {
+        EndBound::Stopping => {
+            let grace_us = match scenario {
+                Scenario::Early => 0,
+                Scenario::Late => STOP_GRACE_US + run.stop_warning_ms() * 1000,
             };
             return Some(now_us.saturating_add(grace_us));
         }
-        Until::Latest { at_us } => Some(at_us),
-        Until::AfterStart { limit_us } => Some(now_us.saturating_add(limit_us)),
-        Until::NoLimit => None,
+        EndBound::Latest { at_us } => Some(at_us),
+        EndBound::AfterStart { limit_us } => Some(now_us.saturating_add(limit_us)),
+        EndBound::NoLimit => None,
     };
-    durations.end_us(run, placed_us, now_us, limit_us, future)
+    durations.end_us(run, placed_us, now_us, limit_us, scenario)
 }

@@ -5,26 +5,26 @@
 //! then what gives up least.
 
 use crate::backfill::Reservation;
-use crate::dry_run::Trial;
-use crate::explain::{Tier, explain_spec};
+use crate::dry_run::DryRun;
+use crate::explain::{WaitKind, explain_spec};
 use crate::plan::Plan;
 use coordinator_admission::{gpus, runs};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::estimates::Change;
-use platform_spec::{MemberDemand, PoolName, Role, RunId, WorkloadSpec};
+use platform_spec::{PoolName, RankDemand, Role, RunId, WorkloadSpec};
 use std::collections::BTreeSet;
 
 /// Changes told at most.
-const MOST_CHANGES: usize = 3;
+const MAX_SUGGESTIONS: usize = 3;
 /// Plans made to find them.
-const MOST_TRIALS: usize = 12;
+const MAX_PLANS: usize = 12;
 /// Pools and models looked at besides its own: a platform has a handful.
-const MOST_ALTERNATIVES: usize = 8;
+const MAX_ALTERNATIVES: usize = 8;
 /// Parts of a GPU that people ask for.
-const PARTS_MILLI: [u32; 8] = [900, 800, 750, 600, 500, 400, 250, 100];
+const FRACTIONS_MILLI: [u32; 8] = [900, 800, 750, 600, 500, 400, 250, 100];
 const MIB_IN_GIB: u64 = 1024;
-const HIGHEST_PRIORITY: i32 = 100;
+const MAX_PRIORITY: i32 = 100;
 
 /// A change that has not been tried.
 struct Candidate {
@@ -33,7 +33,7 @@ struct Candidate {
     /// Changes of one kind are tried in turn until one starts the run.
     kind: Kind,
     flags: String,
-    words: String,
+    description: String,
     spec: WorkloadSpec,
 }
 
@@ -55,25 +55,25 @@ enum Kind {
 
 /// The changes that would start the run now, smallest first. `trial` holds what would be placed anyway,
 /// and is given back as it was.
-pub fn smallest(mut trial: Trial, run: &Run, kept: &[Reservation]) -> (Trial, Vec<Change>) {
-    let mut candidates = candidates(trial.state(), run);
-    candidates.extend(time_limits(trial.now_us(), run, kept));
+pub fn suggest(mut dry_run: DryRun, run: &Run, reserved: &[Reservation]) -> (DryRun, Vec<Change>) {
+    let mut candidates = candidates(dry_run.state(), run);
+    candidates.extend(time_limits(dry_run.now_us(), run, reserved));
     candidates.sort_by_key(|candidate| (candidate.lost_milli, candidate.kind));
     let mut found: Vec<Change> = Vec::new();
-    let mut later: Vec<Change> = Vec::new();
+    let mut preempting: Vec<Change> = Vec::new();
     let mut kinds = BTreeSet::new();
-    let mut trials = 0;
+    let mut plans = 0;
     for candidate in candidates {
-        if found.len() == MOST_CHANGES || trials == MOST_TRIALS {
+        if found.len() == MAX_SUGGESTIONS || plans == MAX_PLANS {
             break;
         }
         if kinds.contains(&candidate.kind) {
             continue;
         }
-        trials += 1;
-        let now_us = trial.now_us();
-        trial = trial.supposing(run.id, candidate.spec);
-        let plan = trial.propose(now_us);
+        plans += 1;
+        let now_us = dry_run.now_us();
+        dry_run = dry_run.with_spec(run.id, candidate.spec);
+        let plan = dry_run.propose(now_us);
         let placed = plan
             .placements
             .iter()
@@ -89,57 +89,60 @@ pub fn smallest(mut trial: Trial, run: &Run, kept: &[Reservation]) -> (Trial, Ve
         kinds.insert(candidate.kind);
         let change = Change {
             flags: candidate.flags,
-            words: candidate.words,
+            words: candidate.description,
             gives_way,
         };
         // What stops somebody else is no small change.
         if placed {
             found.push(change);
         } else {
-            later.push(change);
+            preempting.push(change);
         }
     }
-    found.extend(later);
-    found.truncate(MOST_CHANGES);
-    (trial.supposing(run.id, (*run.spec).clone()), found)
+    found.extend(preempting);
+    found.truncate(MAX_SUGGESTIONS);
+    (dry_run.with_spec(run.id, (*run.spec).clone()), found)
 }
 
 /// What may be tried, in no order.
 fn candidates(state: &State, run: &Run) -> Vec<Candidate> {
-    let looking = Looking {
+    let suggester = Suggester {
         state,
         run,
         demand: state.policy().demand(&run.spec),
     };
     let mut candidates = Vec::new();
-    looking.borrow(&mut candidates);
-    looking.pools(&mut candidates);
-    looking.models(&mut candidates);
-    looking.less(&mut candidates);
-    looking.parts(&mut candidates);
-    looking.priority(&mut candidates);
+    suggester.borrow(&mut candidates);
+    suggester.pools(&mut candidates);
+    suggester.models(&mut candidates);
+    suggester.reductions(&mut candidates);
+    suggester.fractions(&mut candidates);
+    suggester.priority(&mut candidates);
     candidates
 }
 
 /// What will be gone before a run for which devices are kept starts may use them meanwhile.
-fn time_limits(now_us: u64, run: &Run, kept: &[Reservation]) -> Vec<Candidate> {
-    kept.iter()
+fn time_limits(now_us: u64, run: &Run, reserved: &[Reservation]) -> Vec<Candidate> {
+    reserved
+        .iter()
         .filter(|reservation| reservation.run != run.id)
-        .filter_map(|reservation| Some((reservation.run, reservation.longest_limit_ms(now_us)?)))
+        .filter_map(|reservation| Some((reservation.run, reservation.max_backfill_ms(now_us)?)))
         .map(|(other, limit_ms)| (other, limit_ms / 1000))
         .filter(|(_, limit_s)| {
             *limit_s > 0
                 && run
                     .spec
                     .time_limit_ms
-                    .is_none_or(|asked_ms| limit_s * 1000 < asked_ms)
+                    .is_none_or(|requested_ms| limit_s * 1000 < requested_ms)
         })
         .map(|(other, limit_s)| Candidate {
             // Whatever it would have taken: nobody knows.
             lost_milli: 1,
             kind: Kind::TimeLimit,
             flags: format!("--time-limit {limit_s}s"),
-            words: format!("it is gone then before {other} starts, for which devices are kept"),
+            description: format!(
+                "it is gone then before {other} starts, for which devices are kept"
+            ),
             spec: WorkloadSpec {
                 time_limit_ms: Some(limit_s * 1000),
                 ..(*run.spec).clone()
@@ -148,13 +151,13 @@ fn time_limits(now_us: u64, run: &Run, kept: &[Reservation]) -> Vec<Candidate> {
         .collect()
 }
 
-struct Looking<'a> {
+struct Suggester<'a> {
     state: &'a State,
     run: &'a Run,
-    demand: MemberDemand,
+    demand: RankDemand,
 }
 
-impl Looking<'_> {
+impl Suggester<'_> {
     fn spec(&self) -> WorkloadSpec {
         (*self.run.spec).clone()
     }
@@ -165,24 +168,24 @@ impl Looking<'_> {
     }
 
     fn admitted_for(&self, role: Option<Role>, spec: WorkloadSpec) -> Option<WorkloadSpec> {
-        let around = self.state.surroundings(&self.run.tenant).ok()?;
-        runs::resolve(around.asked_by(role), spec)
+        let context = self.state.admission_context(&self.run.tenant).ok()?;
+        runs::resolve(context.with_role(role), spec)
             .ok()
             .map(|admitted| admitted.spec)
     }
 
     /// Whether there is room for it, whoever is ahead: a look without a plan.
     fn has_room(&self, spec: &WorkloadSpec) -> bool {
-        explain_spec(self.state, spec, &self.run.tenant).tier == Tier::NextPlan
+        explain_spec(self.state, spec, &self.run.tenant).tier == WaitKind::NextPlan
     }
 
-    fn offer(
+    fn propose(
         &self,
         candidates: &mut Vec<Candidate>,
         kind: Kind,
         lost_milli: u64,
         flags: String,
-        words: String,
+        description: String,
         spec: WorkloadSpec,
     ) {
         if self.has_room(&spec)
@@ -192,7 +195,7 @@ impl Looking<'_> {
                 lost_milli,
                 kind,
                 flags,
-                words,
+                description,
                 spec,
             });
         }
@@ -202,7 +205,7 @@ impl Looking<'_> {
         if self.run.spec.preemptible {
             return;
         }
-        self.offer(
+        self.propose(
             candidates,
             Kind::Borrow,
             0,
@@ -221,10 +224,10 @@ impl Looking<'_> {
             .pools()
             .keys()
             .filter(|pool| self.run.spec.pools().all(|named| named != *pool))
-            .take(MOST_ALTERNATIVES)
+            .take(MAX_ALTERNATIVES)
             .collect();
         for pool in others {
-            self.offer(
+            self.propose(
                 candidates,
                 Kind::Pool,
                 0,
@@ -236,7 +239,7 @@ impl Looking<'_> {
     }
 
     fn models(&self, candidates: &mut Vec<Candidate>) {
-        let Some(asked) = &self.run.spec.gpu_model else {
+        let Some(requested) = &self.run.spec.gpu_model else {
             return;
         };
         let others: BTreeSet<&str> = self
@@ -251,13 +254,13 @@ impl Looking<'_> {
             .map(|device| device.model.as_str())
             .filter(|model| !self.demand.accepts(model))
             .collect();
-        for model in others.into_iter().take(MOST_ALTERNATIVES) {
-            self.offer(
+        for model in others.into_iter().take(MAX_ALTERNATIVES) {
+            self.propose(
                 candidates,
                 Kind::Model,
                 0,
                 format!("--gpu-model {model}"),
-                format!("instead of {asked}"),
+                format!("instead of {requested}"),
                 WorkloadSpec {
                     gpu_model: Some(model.to_owned()),
                     ..self.spec()
@@ -268,7 +271,7 @@ impl Looking<'_> {
 
     /// Less of one amount: the most of it for which there is room, and half of that, for others may be
     /// ahead of it.
-    fn less(&self, candidates: &mut Vec<Candidate>) {
+    fn reductions(&self, candidates: &mut Vec<Candidate>) {
         let spec = &self.run.spec;
         let devices = spec
             .gpu_share_milli
@@ -279,9 +282,9 @@ impl Looking<'_> {
             |count: u64, one: &str| format!("{count} {one}{}", if count == 1 { "" } else { "s" });
         let each = if spec.nodes > 1 { " on each node" } else { "" };
         let amounts: [Amount<'_>; 5] = [
-            (Kind::Gpus, devices.map(u64::from), &|count| Changed {
+            (Kind::Gpus, devices.map(u64::from), &|count| Reduction {
                 flags: format!("--gpus {count}"),
-                words: format!(
+                description: format!(
                     "{} less{each}",
                     plural(u64::from(devices.unwrap_or(0)).saturating_sub(count), "GPU")
                 ),
@@ -290,20 +293,22 @@ impl Looking<'_> {
                     ..self.spec()
                 },
             }),
-            (Kind::Nodes, Some(u64::from(spec.nodes)), &|count| Changed {
-                flags: format!("--nodes {count}"),
-                words: format!("{} less", plural(u64::from(spec.nodes) - count, "node")),
-                spec: WorkloadSpec {
-                    nodes: u32::try_from(count).unwrap_or(spec.nodes),
-                    ..self.spec()
-                },
+            (Kind::Nodes, Some(u64::from(spec.nodes)), &|count| {
+                Reduction {
+                    flags: format!("--nodes {count}"),
+                    description: format!("{} less", plural(u64::from(spec.nodes) - count, "node")),
+                    spec: WorkloadSpec {
+                        nodes: u32::try_from(count).unwrap_or(spec.nodes),
+                        ..self.spec()
+                    },
+                }
             }),
             (
                 Kind::GpuMemory,
                 spec.gpu_memory_mib.map(|mib| mib.div_ceil(MIB_IN_GIB)),
-                &|gib| Changed {
+                &|gib| Reduction {
                     flags: format!("--gpu-memory {gib}G"),
-                    words: format!("instead of {}", in_gib(spec.gpu_memory_mib)),
+                    description: format!("instead of {}", in_gib(spec.gpu_memory_mib)),
                     spec: WorkloadSpec {
                         gpu_memory_mib: Some(gib * MIB_IN_GIB),
                         ..self.spec()
@@ -313,9 +318,9 @@ impl Looking<'_> {
             (
                 Kind::Cpus,
                 spec.cpu_milli.map(|milli| milli.div_ceil(1000)),
-                &|cpus| Changed {
+                &|cpus| Reduction {
                     flags: format!("--cpus {cpus}"),
-                    words: format!("instead of {}", gpus(spec.cpu_milli.unwrap_or(0))),
+                    description: format!("instead of {}", gpus(spec.cpu_milli.unwrap_or(0))),
                     spec: WorkloadSpec {
                         cpu_milli: Some(cpus * 1000),
                         ..self.spec()
@@ -325,9 +330,9 @@ impl Looking<'_> {
             (
                 Kind::Memory,
                 spec.memory_mib.map(|mib| mib.div_ceil(MIB_IN_GIB)),
-                &|gib| Changed {
+                &|gib| Reduction {
                     flags: format!("--memory {gib}G"),
-                    words: format!("instead of {}", in_gib(spec.memory_mib)),
+                    description: format!("instead of {}", in_gib(spec.memory_mib)),
                     spec: WorkloadSpec {
                         memory_mib: Some(gib * MIB_IN_GIB),
                         ..self.spec()
@@ -335,41 +340,55 @@ impl Looking<'_> {
                 },
             ),
         ];
-        for (kind, asked, changed) in amounts {
-            let Some(asked) = asked.filter(|asked| *asked > 1) else {
+        for (kind, requested, reduce) in amounts {
+            let Some(requested) = requested.filter(|requested| *requested > 1) else {
                 continue;
             };
-            let Some(most) = most_that(asked - 1, |amount| self.has_room(&changed(amount).spec))
+            let Some(max) =
+                max_allowed(requested - 1, |amount| self.has_room(&reduce(amount).spec))
             else {
                 continue;
             };
-            for amount in BTreeSet::from([most, (most / 2).max(1)]) {
-                let Changed { flags, words, spec } = changed(amount);
-                let lost_milli = (asked - amount) * 1000 / asked;
-                self.offer(candidates, kind, lost_milli.max(1), flags, words, spec);
+            for amount in BTreeSet::from([max, (max / 2).max(1)]) {
+                let Reduction {
+                    flags,
+                    description,
+                    spec,
+                } = reduce(amount);
+                let lost_milli = (requested - amount) * 1000 / requested;
+                self.propose(
+                    candidates,
+                    kind,
+                    lost_milli.max(1),
+                    flags,
+                    description,
+                    spec,
+                );
             }
         }
     }
 
     /// A part of a GPU, or a smaller one.
-    fn parts(&self, candidates: &mut Vec<Candidate>) {
+    fn fractions(&self, candidates: &mut Vec<Candidate>) {
         let spec = &self.run.spec;
-        let asked = match (spec.gpu_share_milli, spec.gpus) {
+        let requested = match (spec.gpu_share_milli, spec.gpus) {
             (Some(share), _) => share,
             (None, Some(1)) => 1000,
             _ => return,
         };
-        let smaller = PARTS_MILLI.into_iter().filter(|part| *part < asked);
-        for part in smaller.take(MOST_ALTERNATIVES) {
-            self.offer(
+        let smaller = FRACTIONS_MILLI
+            .into_iter()
+            .filter(|fraction| *fraction < requested);
+        for fraction in smaller.take(MAX_ALTERNATIVES) {
+            self.propose(
                 candidates,
                 Kind::Fraction,
-                u64::from(asked - part) * 1000 / u64::from(asked),
-                format!("--gpu-fraction {}", gpus(u64::from(part))),
+                u64::from(requested - fraction) * 1000 / u64::from(requested),
+                format!("--gpu-fraction {}", gpus(u64::from(fraction))),
                 "a part of one GPU".to_owned(),
                 WorkloadSpec {
                     gpus: None,
-                    gpu_share_milli: Some(part),
+                    gpu_share_milli: Some(fraction),
                     ..self.spec()
                 },
             );
@@ -403,7 +422,7 @@ impl Looking<'_> {
             .into_iter()
             .flatten()
             .map(|priority| priority.saturating_add(1))
-            .filter(|priority| *priority > own && *priority <= HIGHEST_PRIORITY)
+            .filter(|priority| *priority > own && *priority <= MAX_PRIORITY)
             .collect();
         for priority in steps {
             let spec = WorkloadSpec {
@@ -418,7 +437,7 @@ impl Looking<'_> {
                     lost_milli: 1000,
                     kind: Kind::Priority,
                     flags: format!("--priority {priority}"),
-                    words: "ahead of other runs of its tenant".to_owned(),
+                    description: "ahead of other runs of its tenant".to_owned(),
                     spec,
                 });
             }
@@ -427,14 +446,14 @@ impl Looking<'_> {
 }
 
 /// A spec that asks for less, and how to say it.
-struct Changed {
+struct Reduction {
     flags: String,
-    words: String,
+    description: String,
     spec: WorkloadSpec,
 }
 
 /// A kind of amount, how much of it was asked for, and the spec that asks for another.
-type Amount<'a> = (Kind, Option<u64>, &'a dyn Fn(u64) -> Changed);
+type Amount<'a> = (Kind, Option<u64>, &'a dyn Fn(u64) -> Reduction);
 
 fn in_gib(mib: Option<u64>) -> String {
     match mib {
@@ -445,24 +464,24 @@ fn in_gib(mib: Option<u64>) -> String {
 }
 
 /// The largest of 1 to `most` that is allowed, where all below an allowed one are allowed too.
-fn most_that(most: u64, allowed: impl Fn(u64) -> bool) -> Option<u64> {
-    let (mut good, mut open) = (0, most);
-    while good < open {
-        let middle = good + (open - good).div_ceil(2);
+fn max_allowed(max: u64, allowed: impl Fn(u64) -> bool) -> Option<u64> {
+    let (mut low, mut high) = (0, max);
+    while low < high {
+        let middle = low + (high - low).div_ceil(2);
         if allowed(middle) {
-            good = middle;
+            low = middle;
         } else {
-            open = middle - 1;
+            high = middle - 1;
         }
     }
-    (good > 0).then_some(good)
+    (low > 0).then_some(low)
 }
 
 /// The runs that a plan stops for this one.
-pub(super) fn victims(plan: &Plan, claimant: RunId) -> Vec<String> {
+pub(super) fn victims(plan: &Plan, preemptor: RunId) -> Vec<String> {
     plan.preemptions
         .iter()
-        .filter(|preemption| preemption.claimant == claimant)
+        .filter(|preemption| preemption.claimant == preemptor)
         .map(|preemption| preemption.run.to_string())
         .collect()
 }

@@ -4,25 +4,30 @@
 //! Takes a copy of the state and real plans on it, so that it never says what the planner would not
 //! do. Everything is bounded: a reader wants a few lines, and wants them soon.
 
-use super::preview::MAX_PLANS_BEFORE;
+use super::preview::MAX_BASELINE_PLANS;
 use super::start_time::{Durations, estimate};
 use super::suggestions::{self, victims};
 use super::{holders, position};
-use crate::dry_run::Trial;
-use crate::explain::Waiting;
+use crate::dry_run::DryRun;
+use crate::explain::WaitReason;
 use crate::plan::Plan;
 use coordinator_core::runs::RunPhase;
 use coordinator_core::state::State;
 use platform_spec::RunId;
-use platform_spec::estimates::{GivesWay, Outlook};
+use platform_spec::estimates::{PlannedPreemption, StartEstimate};
 
 /// Times at which a plan says to look again that are followed to find who gives way.
-const MOST_LOOKS_AGAIN: usize = 3;
+const MAX_REPLANS: usize = 3;
 
 /// The outlook of a waiting run. Takes a copy of the state, best a [`State::live_copy`], for it takes
 /// many plans to find out; `None` when the run does not wait, or waits for the first node. `durations` are of the whole
 /// state.
-pub fn outlook(state: State, durations: &Durations, id: RunId, now_us: u64) -> Option<Outlook> {
+pub fn start_estimate(
+    state: State,
+    durations: &Durations,
+    id: RunId,
+    now_us: u64,
+) -> Option<StartEstimate> {
     let run = state.runs().get(&id)?.clone();
     if run.phase != RunPhase::Queued || state.nodes().is_empty() {
         return None;
@@ -30,18 +35,18 @@ pub fn outlook(state: State, durations: &Durations, id: RunId, now_us: u64) -> O
     let position = position::of(&state, &run);
     let (holders, more_holders) = holders::of(&state, &run);
     // What is free for anybody else is theirs: changes are judged on what is left then.
-    let mut trial = Trial::new(state, now_us);
+    let mut dry_run = DryRun::new(state, now_us);
     let mut gives_way = None;
-    let mut kept = Vec::new();
-    for _ in 0..MAX_PLANS_BEFORE {
-        let plan = trial.place();
+    let mut reserved = Vec::new();
+    for _ in 0..MAX_BASELINE_PLANS {
+        let plan = dry_run.place();
         if plan.placements.is_empty() {
-            kept.clone_from(&plan.reservations);
-            gives_way = giving_way(&mut trial, plan, id);
+            reserved.clone_from(&plan.reservations);
+            gives_way = expected_victims(&mut dry_run, plan, id);
             break;
         }
     }
-    let starts_now = trial
+    let starts_now = dry_run
         .state()
         .runs()
         .get(&id)
@@ -49,11 +54,11 @@ pub fn outlook(state: State, durations: &Durations, id: RunId, now_us: u64) -> O
     let (start, changes) = if starts_now {
         (None, Vec::new())
     } else {
-        let (trial, changes) = suggestions::smallest(trial, &run, &kept);
-        let (state, now_us) = trial.into_parts();
+        let (dry_run, changes) = suggestions::suggest(dry_run, &run, &reserved);
+        let (state, now_us) = dry_run.into_parts();
         (estimate(state, durations, id, now_us), changes)
     };
-    Some(Outlook {
+    Some(StartEstimate {
         position,
         holders,
         more_holders,
@@ -65,23 +70,23 @@ pub fn outlook(state: State, durations: &Durations, id: RunId, now_us: u64) -> O
 }
 
 /// Who is to give way to this run, now or once those that hold have run for their first while.
-fn giving_way(trial: &mut Trial, mut plan: Plan, id: RunId) -> Option<GivesWay> {
-    let mut at_us = trial.now_us();
-    for _ in 0..MOST_LOOKS_AGAIN {
+fn expected_victims(dry_run: &mut DryRun, mut plan: Plan, id: RunId) -> Option<PlannedPreemption> {
+    let mut at_us = dry_run.now_us();
+    for _ in 0..MAX_REPLANS {
         let runs = victims(&plan, id);
         if !runs.is_empty() {
-            return Some(GivesWay { runs, at_us });
+            return Some(PlannedPreemption { runs, at_us });
         }
-        at_us = plan.again_at_us.filter(|again_us| *again_us > at_us)?;
-        plan = trial.propose(at_us);
+        at_us = plan.replan_at_us.filter(|replan_us| *replan_us > at_us)?;
+        plan = dry_run.propose(at_us);
     }
     None
 }
 
-impl Waiting {
+impl WaitReason {
     /// The same, knowing what plans would do: room that others will take is no room.
-    pub fn beside(self, outlook: &Outlook) -> Self {
-        if outlook.starts_now {
+    pub fn with_estimate(self, forecast: &StartEstimate) -> Self {
+        if forecast.starts_now {
             self
         } else {
             self.unplaced()

@@ -2,19 +2,19 @@
 
 use coordinator_admission::releases::Score;
 use coordinator_admission::releases::scores::is_accuracy;
-use coordinator_core::deployments::FallenAccuracy;
+use coordinator_core::deployments::AccuracyDrop;
 
 /// With fewer labelled rows, a difference of ten points can be chance.
-const LEAST_ROWS: f64 = 100.0;
+const MIN_ROWS: f64 = 100.0;
 /// A smaller loss is not worth a training, however certain it is.
-const LEAST_LOSS: f64 = 0.05;
+const MIN_DROP: f64 = 0.05;
 /// Standard errors by which the loss has to exceed chance. The figure is judged again with every batch of labels, so
 /// the usual two would raise false alerts.
 const STANDARD_ERRORS: f64 = 3.0;
 
 /// The accuracy that one replica has measured.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Measured {
+pub struct AccuracySample {
     /// Part of the rows that it answered correctly.
     pub accuracy: f64,
     /// Number of labelled rows.
@@ -22,22 +22,22 @@ pub struct Measured {
 }
 
 /// What to expect of a model: its accuracy in training, or else the least that the policy accepts.
-pub fn expected(score: Option<&Score>, least_accuracy: f64) -> f64 {
+pub fn expected(score: Option<&Score>, min_accuracy: f64) -> f64 {
     let trained = score.filter(|score| is_accuracy(&score.metric) && score.value <= 1.0);
-    trained.map_or(least_accuracy, |score| score.value)
+    trained.map_or(min_accuracy, |score| score.value)
 }
 
 /// Compares what the replicas have measured with what is expected. `None`: there are too few labels to tell.
-pub fn judge(replicas: &[Measured], expected: f64) -> Option<Option<FallenAccuracy>> {
+pub fn evaluate(replicas: &[AccuracySample], expected: f64) -> Option<Option<AccuracyDrop>> {
     let rows: f64 = replicas.iter().map(|one| one.rows).sum();
     let correct: f64 = replicas.iter().map(|one| one.accuracy * one.rows).sum();
     let live = correct / rows;
-    if rows < LEAST_ROWS || !live.is_finite() {
+    if rows < MIN_ROWS || !live.is_finite() {
         return None;
     }
-    let chance = STANDARD_ERRORS * (expected * (1.0 - expected) / rows).sqrt();
-    let has_fallen = expected - live > LEAST_LOSS.max(chance);
-    Some(has_fallen.then_some(FallenAccuracy { live, expected }))
+    let noise = STANDARD_ERRORS * (expected * (1.0 - expected) / rows).sqrt();
+    let has_fallen = expected - live > MIN_DROP.max(noise);
+    Some(has_fallen.then_some(AccuracyDrop { live, expected }))
 }
 
 #[cfg(test)]
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accuracy_has_fallen_when_the_loss_is_large_and_no_chance() {
+    fn reports_only_large_and_significant_accuracy_drops() {
         for (replicas, has_fallen) in [
             (&[][..], None),
             (&[(0.1, 99.0)], None),
@@ -58,8 +58,8 @@ mod tests {
         ] {
             let measured = replicas
                 .iter()
-                .map(|&(accuracy, rows)| Measured { accuracy, rows });
-            let verdict = judge(&measured.collect::<Vec<_>>(), 0.9);
+                .map(|&(accuracy, rows)| AccuracySample { accuracy, rows });
+            let verdict = evaluate(&measured.collect::<Vec<_>>(), 0.9);
             assert_eq!(
                 verdict.map(|fallen| fallen.is_some()),
                 has_fallen,
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_accuracy_of_the_training_is_expected_again() {
+    fn baseline_uses_training_score_only_if_it_is_an_accuracy() {
         for (metric, value, wanted) in [
             ("val_acc", 0.93, 0.93),
             ("rmse", 0.4, 0.75),

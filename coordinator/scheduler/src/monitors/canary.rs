@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 
 /// Requests that each of the two has answered before they are compared: a 99th percentile of fewer is one
 /// request, and the slowest.
-pub const LEAST_REQUESTS: u64 = 100;
+pub const MIN_REQUESTS: u64 = 100;
 /// Where nobody asks either version, the gateway asks both for their examples. That takes seconds; without examples
 /// there is nothing to wait for.
-pub const QUIET_FOR_S: u64 = 30;
+pub const NO_TRAFFIC_TIMEOUT_S: u64 = 30;
 /// Where some ask, but too few to compare, more would come only in hours.
-pub const LONGEST_TRIAL_S: u64 = 15 * 60;
+pub const MAX_DURATION_S: u64 = 15 * 60;
 /// A bad impression has to last for so many requests: one pause of a machine is no fault of a model.
-const REQUESTS_TO_CONDEMN: u64 = 300;
+const MIN_LATENCY_SAMPLES: u64 = 300;
 /// Errors that may be bad luck.
-const ERRORS_FORGIVEN: u64 = 2;
+const TOLERATED_ERRORS: u64 = 2;
 /// The new version may fail so much more often, as a part of its requests.
 const ERROR_RATE_MARGIN: f64 = 0.01;
 /// A request is slow when it takes so many times as long as 99 % do in production, and so much longer: what
@@ -29,35 +29,35 @@ const SLOW_PERMILLE: u64 = 50;
 
 /// What was seen of one version since its rival and it have their parts of the requests.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Answered {
+pub struct RequestStats {
     /// Requests.
     pub requests: u64,
     /// Of those that failed by the model's fault.
     pub errors: u64,
     /// How many the gateway asked itself.
-    pub trials: u64,
+    pub probes: u64,
     /// How many took how long, by the end of their bucket in whole microseconds.
     pub latencies_us: BTreeMap<u64, u64>,
 }
 
 /// A verdict with what it rests on.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Judgement {
+pub struct CanaryVerdict {
     /// Whether it may have more of the requests.
-    pub is_good: bool,
+    pub passed: bool,
     /// In words that follow "with 10 % of the requests".
-    pub seen: String,
+    pub evidence: String,
 }
 
-impl Answered {
+impl RequestStats {
     fn error_rate(&self) -> f64 {
         self.errors as f64 / self.requests.max(1) as f64
     }
 
     /// The time within which so many of a thousand requests were answered, in milliseconds.
     pub fn percentile_ms(&self, permille: u64) -> f64 {
-        let counted: u64 = self.latencies_us.values().sum();
-        let wanted = (counted * permille).div_ceil(1000);
+        let total: u64 = self.latencies_us.values().sum();
+        let wanted = (total * permille).div_ceil(1000);
         let mut seen = 0;
         for (end_us, count) in &self.latencies_us {
             seen += count;
@@ -77,7 +77,7 @@ impl Answered {
         Self {
             requests: self.requests.saturating_sub(before.requests),
             errors: self.errors.saturating_sub(before.errors),
-            trials: self.trials.saturating_sub(before.trials),
+            probes: self.probes.saturating_sub(before.probes),
             latencies_us: latencies.collect(),
         }
     }
@@ -91,37 +91,37 @@ impl Answered {
 }
 
 /// Compares a version on trial with the one in production; `None`: it is too early to say.
-pub fn judge(canary: &Answered, rival: &Answered) -> Option<Judgement> {
-    let fails_more = canary.errors > ERRORS_FORGIVEN
-        && canary.error_rate() > rival.error_rate() + ERROR_RATE_MARGIN;
+pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<CanaryVerdict> {
+    let fails_more = canary.errors > TOLERATED_ERRORS
+        && canary.error_rate() > baseline.error_rate() + ERROR_RATE_MARGIN;
     // Whoever fails most requests needs no hundred of them.
-    if fails_more && (canary.requests >= LEAST_REQUESTS || canary.error_rate() > 0.5) {
-        return Some(Judgement {
-            is_good: false,
-            seen: format!(
+    if fails_more && (canary.requests >= MIN_REQUESTS || canary.error_rate() > 0.5) {
+        return Some(CanaryVerdict {
+            passed: false,
+            evidence: format!(
                 "{} of {} failed; of the version in production {} of {}",
-                canary.errors, canary.requests, rival.errors, rival.requests
+                canary.errors, canary.requests, baseline.errors, baseline.requests
             ),
         });
     }
-    if canary.requests < LEAST_REQUESTS || rival.requests < LEAST_REQUESTS {
+    if canary.requests < MIN_REQUESTS || baseline.requests < MIN_REQUESTS {
         return None;
     }
-    let (mine_ms, other_ms) = (canary.percentile_ms(990), rival.percentile_ms(990));
-    let slow = canary.slower_than(other_ms * LATENCY_RATIO + LATENCY_MARGIN_MS);
+    let (canary_ms, baseline_ms) = (canary.percentile_ms(990), baseline.percentile_ms(990));
+    let slow = canary.slower_than(baseline_ms * LATENCY_RATIO + LATENCY_MARGIN_MS);
     if slow * 1000 > canary.requests * SLOW_PERMILLE {
-        return (canary.requests >= REQUESTS_TO_CONDEMN).then(|| Judgement {
-            is_good: false,
-            seen: format!(
-                "{slow} of {} took much longer than in production, where 99 % take up to {other_ms:.0} ms",
+        return (canary.requests >= MIN_LATENCY_SAMPLES).then(|| CanaryVerdict {
+            passed: false,
+            evidence: format!(
+                "{slow} of {} took much longer than in production, where 99 % take up to {baseline_ms:.0} ms",
                 canary.requests
             ),
         });
     }
-    Some(Judgement {
-        is_good: true,
-        seen: format!(
-            "{} of {} failed, p99 {mine_ms:.0} ms beside {other_ms:.0} ms",
+    Some(CanaryVerdict {
+        passed: true,
+        evidence: format!(
+            "{} of {} failed, p99 {canary_ms:.0} ms beside {baseline_ms:.0} ms",
             canary.errors, canary.requests
         ),
     })
@@ -129,23 +129,25 @@ pub fn judge(canary: &Answered, rival: &Answered) -> Option<Judgement> {
 
 /// The verdict once a trial has lasted for so long without requests enough to compare; `None`: it may go on. Gateways
 /// that are not heard may know of requests.
-pub fn judge_by_time(
-    canary: &Answered,
-    rival: &Answered,
-    lasted_s: u64,
-    are_gateways_heard: bool,
-) -> Option<Judgement> {
-    let is_asked = [canary, rival].iter().any(|one| one.requests > one.trials);
-    let is_quiet = !is_asked && are_gateways_heard;
-    let longest_s = if is_quiet {
-        QUIET_FOR_S
+pub fn evaluate_timeout(
+    canary: &RequestStats,
+    baseline: &RequestStats,
+    elapsed_s: u64,
+    gateways_reporting: bool,
+) -> Option<CanaryVerdict> {
+    let has_traffic = [canary, baseline]
+        .iter()
+        .any(|one| one.requests > one.probes);
+    let is_quiet = !has_traffic && gateways_reporting;
+    let timeout_s = if is_quiet {
+        NO_TRAFFIC_TIMEOUT_S
     } else {
-        LONGEST_TRIAL_S
+        MAX_DURATION_S
     };
-    (lasted_s >= longest_s).then(|| Judgement {
-        is_good: canary.errors * 2 <= canary.requests,
-        seen: format!(
-            "{} of {} failed in {longest_s} s, and there were no more",
+    (elapsed_s >= timeout_s).then(|| CanaryVerdict {
+        passed: canary.errors * 2 <= canary.requests,
+        evidence: format!(
+            "{} of {} failed in {timeout_s} s, and there were no more",
             canary.errors, canary.requests
         ),
     })
@@ -156,42 +158,49 @@ mod tests {
     use super::*;
 
     /// So many requests, of which some failed, and one in ten took so long.
-    fn answered(requests: u64, errors: u64, slowest_ms: u64) -> Answered {
+    fn stats(requests: u64, errors: u64, slowest_ms: u64) -> RequestStats {
         let slow = requests / 10;
-        Answered {
+        RequestStats {
             requests,
             errors,
-            trials: 0,
+            probes: 0,
             latencies_us: BTreeMap::from([(5_000, requests - slow), (slowest_ms * 1000, slow)]),
         }
     }
 
     #[test]
-    fn a_version_that_nobody_asks_goes_on_by_time() {
-        let nothing = Answered::default();
-        let tried = Answered {
-            trials: 40,
-            ..answered(40, 0, 10)
+    fn low_traffic_canary_is_decided_at_timeout() {
+        let nothing = RequestStats::default();
+        let probed = RequestStats {
+            probes: 40,
+            ..stats(40, 0, 10)
         };
-        let few = answered(5, 0, 10);
-        let failing = answered(2, 2, 10);
-        for (story, canary, rival, heard, after, is_good) in [
-            ("nobody asks", &nothing, &nothing, true, QUIET_FOR_S, true),
+        let few = stats(5, 0, 10);
+        let failing = stats(2, 2, 10);
+        for (case, canary, baseline, reporting, after, passed) in [
+            (
+                "nobody asks",
+                &nothing,
+                &nothing,
+                true,
+                NO_TRAFFIC_TIMEOUT_S,
+                true,
+            ),
             (
                 "one has an example",
                 &nothing,
-                &tried,
+                &probed,
                 true,
-                QUIET_FOR_S,
+                NO_TRAFFIC_TIMEOUT_S,
                 true,
             ),
-            ("a few ask", &few, &few, true, LONGEST_TRIAL_S, true),
+            ("a few ask", &few, &few, true, MAX_DURATION_S, true),
             (
                 "they ask the old one alone",
                 &nothing,
                 &few,
                 true,
-                LONGEST_TRIAL_S,
+                MAX_DURATION_S,
                 true,
             ),
             (
@@ -199,7 +208,7 @@ mod tests {
                 &nothing,
                 &nothing,
                 false,
-                LONGEST_TRIAL_S,
+                MAX_DURATION_S,
                 true,
             ),
             (
@@ -207,49 +216,45 @@ mod tests {
                 &failing,
                 &few,
                 true,
-                LONGEST_TRIAL_S,
+                MAX_DURATION_S,
                 false,
             ),
         ] {
-            let judged = |lasted_s| judge_by_time(canary, rival, lasted_s, heard);
-            assert_eq!(judged(after - 1), None, "{story}");
-            let judged = judged(after).map(|judged| judged.is_good);
-            assert_eq!(judged, Some(is_good), "{story}");
+            let verdict = |elapsed_s| evaluate_timeout(canary, baseline, elapsed_s, reporting);
+            assert_eq!(verdict(after - 1), None, "{case}");
+            let verdict = verdict(after).map(|verdict| verdict.passed);
+            assert_eq!(verdict, Some(passed), "{case}");
         }
     }
 
     #[test]
-    fn a_version_goes_on_only_when_enough_requests_say_that_it_is_as_good() {
-        let rival = answered(1_000, 1, 10);
+    fn canary_passes_only_with_enough_good_requests() {
+        let baseline = stats(1_000, 1, 10);
         let cases = [
-            ("nothing seen", answered(0, 0, 10), None),
-            ("too few", answered(99, 0, 10), None),
-            ("as good", answered(100, 0, 10), Some(true)),
-            ("one error is luck", answered(100, 1, 10), Some(true)),
-            ("it fails", answered(100, 5, 10), Some(false)),
-            ("it always fails", answered(6, 6, 10), Some(false)),
-            (
-                "slower, and nobody notices",
-                answered(400, 0, 30),
-                Some(true),
-            ),
-            ("one slow moment", answered(150, 0, 900), None),
-            ("it is slow", answered(400, 0, 900), Some(false)),
+            ("nothing seen", stats(0, 0, 10), None),
+            ("too few", stats(99, 0, 10), None),
+            ("as good", stats(100, 0, 10), Some(true)),
+            ("one error is luck", stats(100, 1, 10), Some(true)),
+            ("it fails", stats(100, 5, 10), Some(false)),
+            ("it always fails", stats(6, 6, 10), Some(false)),
+            ("slower, and nobody notices", stats(400, 0, 30), Some(true)),
+            ("one slow moment", stats(150, 0, 900), None),
+            ("it is slow", stats(400, 0, 900), Some(false)),
             (
                 "a few are slow",
-                Answered {
+                RequestStats {
                     latencies_us: BTreeMap::from([(5_000, 385), (900_000, 15)]),
-                    ..answered(400, 0, 10)
+                    ..stats(400, 0, 10)
                 },
                 Some(true),
             ),
         ];
-        for (story, canary, expected) in cases {
-            let judged = judge(&canary, &rival).map(|judged| judged.is_good);
-            assert_eq!(judged, expected, "{story}");
+        for (case, canary, expected) in cases {
+            let verdict = evaluate(&canary, &baseline).map(|verdict| verdict.passed);
+            assert_eq!(verdict, expected, "{case}");
         }
         assert_eq!(
-            judge(&answered(500, 0, 10), &answered(3, 0, 10)),
+            evaluate(&stats(500, 0, 10), &stats(3, 0, 10)),
             None,
             "nothing to compare with"
         );

@@ -5,7 +5,7 @@
 
 use coordinator_core::commands::NoteStall;
 use coordinator_core::runs::Run;
-use platform_spec::{MemberKey, MemberPhase};
+use platform_spec::{RankKey, RankPhase};
 
 /// A run is stalled after this multiple of its longest pause.
 const PACE_FACTOR: u64 = 10;
@@ -24,16 +24,16 @@ pub struct Activity {
 }
 
 /// The command that brings the state up to date with the current reports, if it is not.
-pub fn check(run: &Run, activity: impl Fn(MemberKey) -> Option<Activity>) -> Option<NoteStall> {
+pub fn check(run: &Run, activity: impl Fn(RankKey) -> Option<Activity>) -> Option<NoteStall> {
     let attempt = run
         .last_attempt()
         .filter(|attempt| attempt.stopping.is_none())?;
     let live = (0..)
         .zip(&attempt.members)
-        .filter(|(_, member)| member.phase != MemberPhase::Ended);
+        .filter(|(_, member)| member.phase != RankPhase::Ended);
     let reports: Vec<Activity> = live
         .map(|(member, _)| {
-            activity(MemberKey {
+            activity(RankKey {
                 run: run.id,
                 attempt: attempt.number,
                 member,

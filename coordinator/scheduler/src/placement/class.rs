@@ -9,7 +9,7 @@ pub(super) type LayoutId = u32;
 
 /// A model of device with its memory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Kind {
+pub(super) struct DeviceKind {
     pub model: String,
     pub memory_mib: u64,
 }
@@ -41,21 +41,21 @@ pub(super) struct NodeState {
     /// Sorted.
     pub devices: Vec<FreeDevice>,
     /// The same devices with what they share; empty where nothing of it is known. Sorted.
-    pub wired: Vec<(FreeDevice, Place)>,
+    pub topology: Vec<(FreeDevice, Location)>,
 }
 
 /// Kinds and layouts seen so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Catalogue {
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<DeviceKind>,
     pub layouts: Vec<Layout>,
-    kind_ids: BTreeMap<Kind, KindId>,
+    kind_ids: BTreeMap<DeviceKind, KindId>,
     layout_ids: BTreeMap<Layout, LayoutId>,
 }
 
 impl Catalogue {
     /// The number of a kind. `None` once there are more kinds than numbers.
-    pub fn kind(&mut self, kind: Kind) -> Option<KindId> {
+    pub fn kind(&mut self, kind: DeviceKind) -> Option<KindId> {
         if let Some(id) = self.kind_ids.get(&kind) {
             return Some(*id);
         }
@@ -84,4 +84,4 @@ pub(super) fn signed(amount: u64) -> i64 {
 
 /// How a free device stands in its node's state: what it shares, fastest first, renumbered so that nodes
 /// wired alike are alike.
-pub(super) type Place = [Option<u8>; 3];
+pub(super) type Location = [Option<u8>; 3];

@@ -1,23 +1,25 @@
 //! The free capacity of a pool, with nodes in equal state grouped into classes.
 
-use super::class::{Catalogue, FreeDevice, Kind, Layout, LayoutId, NodeState, Place, signed};
-use super::filling::FillingValues;
+use super::class::{
+    Catalogue, DeviceKind, FreeDevice, Layout, LayoutId, Location, NodeState, signed,
+};
+use super::filling::MixValues;
 use super::mix::Mix;
-use super::ranking::{ClassId, Ranking, Tie};
+use super::ranking::{ClassId, Ranking, TieBreaker};
 use super::shape::Shape;
 use super::topology::{self, Gang};
-use super::valuation::{self, Needs, Valuation};
-use coordinator_admission::{DeviceWiring, NodeDescription};
+use super::valuation::{self, MemoryNeeds, Valuation};
+use coordinator_admission::{DeviceTopology, NodeDescription};
 use coordinator_core::nodes::{DeviceGrants, Node};
-use coordinator_core::placement::MemberPlacement;
-use coordinator_core::runs::Member;
+use coordinator_core::placement::RankPlacement;
+use coordinator_core::runs::Rank;
 use coordinator_core::state::State;
 use platform_spec::{DeviceId, NodeName, PoolName, WHOLE_DEVICE_MILLI};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Classes and entries of the log beyond twice what the nodes need, before both are tidied.
-const SPARE: usize = 4_096;
+const COMPACTION_SLACK: usize = 4_096;
 /// What lies between the places of two nodes that came in order: room for as many again to come
 /// between, halving it each time, before all get new places.
 const ORDER_STEP: u64 = 1 << 32;
@@ -30,18 +32,18 @@ const ORDER_STEP: u64 = 1 << 32;
 pub struct Inventory {
     pool: PoolName,
     pub(super) catalogue: Catalogue,
-    pub(super) nodes: Vec<Free>,
+    pub(super) nodes: Vec<NodeEntry>,
     pub(super) positions: BTreeMap<NodeName, u32>,
     /// Positions of removed nodes, for the next ones.
     vacant: Vec<u32>,
-    pub(super) classes: Vec<Class>,
+    pub(super) classes: Vec<NodeClass>,
     class_ids: BTreeMap<Arc<NodeState>, ClassId>,
     /// Classes in the order in which a first node came to them: what rankings have yet to look at.
     pub(super) populated: Vec<ClassId>,
     /// Classes whose nodes are not those by which ties were settled.
-    unsettled: Vec<ClassId>,
+    dirty: Vec<ClassId>,
     /// Nodes that the trial under way has changed.
-    tried: Option<Vec<NodeName>>,
+    touched: Option<Vec<NodeName>>,
     pub(super) rankings: Vec<Ranking>,
     pub(super) ranking_ids: BTreeMap<Shape, usize>,
     pub(super) valuation: Valuation,
@@ -50,7 +52,7 @@ pub struct Inventory {
 }
 
 /// One node.
-pub(super) struct Free {
+pub(super) struct NodeEntry {
     pub(super) name: NodeName,
     /// Its place among the nodes, in the order of their names.
     pub(super) order: u64,
@@ -58,10 +60,10 @@ pub(super) struct Free {
     /// In the node's own order.
     pub(super) devices: Vec<FreeDevice>,
     /// What they share, in the same order.
-    pub(super) places: Vec<Place>,
+    pub(super) locations: Vec<Location>,
     /// As it was described: what `places` was made of.
-    wiring: Vec<DeviceWiring>,
-    is_wired: bool,
+    topology: Vec<DeviceTopology>,
+    has_topology: bool,
     pub(super) rack: Option<u32>,
     cpu_milli: i64,
     memory_mib: i64,
@@ -70,17 +72,17 @@ pub(super) struct Free {
 }
 
 /// Nodes in equal state.
-pub(crate) struct Class {
+pub(crate) struct NodeClass {
     pub(super) state: Arc<NodeState>,
-    pub(super) worth: i64,
+    pub(super) value: i64,
     /// Each by its order, with its position.
     pub(super) nodes: BTreeSet<(u64, u32)>,
     /// Orders classes of equal loss: the last of its nodes when it was populated. Nodes are taken from
     /// the first, so the order is one fixed order of nodes, in which those already begun come before
     /// those that wait untouched. Any other rule (the fuller state, the older) is a bias that adds
     /// up to points of the cluster.
-    pub(super) tie: Tie,
-    is_unsettled: bool,
+    pub(super) tie: TieBreaker,
+    is_dirty: bool,
 }
 
 /// What is free on one node. Less than nothing where more is held than the node now has.
@@ -111,25 +113,25 @@ impl Inventory {
             classes: Vec::new(),
             class_ids: BTreeMap::new(),
             populated: Vec::new(),
-            unsettled: Vec::new(),
-            tried: None,
+            dirty: Vec::new(),
+            touched: None,
             rankings: Vec::new(),
             ranking_ids: BTreeMap::new(),
-            valuation: Valuation::Tight,
+            valuation: Valuation::BestFit,
             racks: BTreeMap::new(),
         };
         for node in nodes {
             inventory.refresh_node(node);
         }
-        inventory.tidy();
-        inventory.settle_ties();
+        inventory.compact();
+        inventory.update_ties();
         inventory
     }
 
     /// Values nodes by what this mix would still fill there, from now on. An empty mix, or a pool
     /// without devices, leaves them packed tightly.
     ///
-    /// Settles prices on the whole pool, which may take half a second: see [`FillingValues`].
+    /// Settles prices on the whole pool, which may take half a second: see [`MixValues`].
     pub fn learn(&mut self, mix: &Mix) {
         let mut layouts: BTreeMap<LayoutId, usize> = BTreeMap::new();
         for position in self.positions.values() {
@@ -141,15 +143,11 @@ impl Inventory {
             .keys()
             .any(|layout| !self.catalogue.layouts[*layout as usize].devices.is_empty());
         self.valuation = if mix.is_empty() || !has_devices {
-            Valuation::Tight
+            Valuation::BestFit
         } else {
-            Valuation::Filling(Box::new(FillingValues::settle(
-                mix,
-                &layouts,
-                &self.catalogue,
-            )))
+            Valuation::MixAware(Box::new(MixValues::compute(mix, &layouts, &self.catalogue)))
         };
-        self.tidy();
+        self.compact();
     }
 
     /// Takes over what the state says of a node: what it has, what it granted, whether it is ready.
@@ -160,16 +158,16 @@ impl Inventory {
             return;
         }
         let known = self.positions.get(name).copied();
-        if known.is_some_and(|position| self.agrees(position, node)) {
+        if known.is_some_and(|position| self.is_up_to_date(position, node)) {
             return;
         }
-        let Some(mut free) = self.read(node) else {
+        let Some(mut free) = self.build_entry(node) else {
             self.remove_node(name);
             return;
         };
         let position = match known {
             Some(position) => {
-                self.leave(position);
+                self.leave_class(position);
                 free.order = self.nodes[position as usize].order;
                 self.nodes[position as usize] = free;
                 position
@@ -186,30 +184,30 @@ impl Inventory {
                 position
             }
         };
-        self.enter(position);
+        self.enter_class(position);
     }
 
     /// Forgets a node.
     pub fn remove_node(&mut self, name: &NodeName) {
         if let Some(position) = self.positions.remove(name) {
-            self.leave(position);
+            self.leave_class(position);
             self.vacant.push(position);
-            if let Some(tried) = &mut self.tried {
-                tried.push(name.clone());
+            if let Some(touched) = &mut self.touched {
+                touched.push(name.clone());
             }
         }
     }
 
     /// What is done from here on is only tried, until [`Self::end_trial`].
-    pub fn begin_trial(&mut self) {
-        self.settle_ties();
-        self.tried = Some(Vec::new());
+    pub fn begin_dry_run(&mut self) {
+        self.update_ties();
+        self.touched = Some(Vec::new());
     }
 
     /// Ends a trial and names the nodes that it changed, some of them more than once: what holds of
     /// them is to be taken from the state again.
-    pub fn end_trial(&mut self) -> Vec<NodeName> {
-        self.tried.take().unwrap_or_default()
+    pub fn end_dry_run(&mut self) -> Vec<NodeName> {
+        self.touched.take().unwrap_or_default()
     }
 
     /// A place among the nodes for a name that has none.
@@ -229,16 +227,16 @@ impl Inventory {
             None => before + ORDER_STEP,
             Some(after) if after - before > 1 => before + (after - before) / 2,
             Some(_) => {
-                self.spread_orders();
+                self.renumber();
                 self.order_of(name)
             }
         }
     }
 
     /// Gives every node a new place, with room between.
-    fn spread_orders(&mut self) {
-        for (place, position) in (1..).zip(self.positions.values()) {
-            self.nodes[*position as usize].order = place * ORDER_STEP;
+    fn renumber(&mut self) {
+        for (number, position) in (1..).zip(self.positions.values()) {
+            self.nodes[*position as usize].order = number * ORDER_STEP;
         }
         for (id, class) in (0..).zip(&mut self.classes) {
             class.nodes = class
@@ -246,19 +244,19 @@ impl Inventory {
                 .iter()
                 .map(|(_, position)| (self.nodes[*position as usize].order, *position))
                 .collect();
-            if !class.is_unsettled {
-                class.is_unsettled = true;
-                self.unsettled.push(id);
+            if !class.is_dirty {
+                class.is_dirty = true;
+                self.dirty.push(id);
             }
         }
-        self.settle_ties();
+        self.update_ties();
     }
 
     /// Has classes of equal loss ordered by the nodes that they have now, whatever came before.
-    fn settle_ties(&mut self) {
-        for id in std::mem::take(&mut self.unsettled) {
+    fn update_ties(&mut self) {
+        for id in std::mem::take(&mut self.dirty) {
             let class = &mut self.classes[id as usize];
-            class.is_unsettled = false;
+            class.is_dirty = false;
             let Some((last, _)) = class.nodes.last() else {
                 continue;
             };
@@ -270,7 +268,7 @@ impl Inventory {
     }
 
     /// Whether a node takes anything.
-    pub fn has(&self, name: &NodeName) -> bool {
+    pub fn contains(&self, name: &NodeName) -> bool {
         self.positions.contains_key(name)
     }
 
@@ -293,8 +291,8 @@ impl Inventory {
         &mut self,
         demand: impl Into<Shape>,
         gang: impl Into<Gang<'a>>,
-    ) -> Option<Vec<MemberPlacement>> {
-        let ranking = self.rank(demand.into());
+    ) -> Option<Vec<RankPlacement>> {
+        let ranking = self.ranking_for(demand.into());
         let chosen = self.pick(ranking, gang.into())?;
         let mut placements = Vec::with_capacity(chosen.len());
         for (position, devices) in &chosen {
@@ -305,28 +303,28 @@ impl Inventory {
     }
 
     /// Gives back what a member was granted: not what its run would be given by the caps of today.
-    pub fn release(&mut self, member: &Member) {
-        self.change_held(member, 1);
+    pub fn release(&mut self, rank: &Rank) {
+        self.change_held(rank, 1);
     }
 
     /// Takes what [`Self::release`] gave.
-    pub fn hold_again(&mut self, member: &Member) {
-        self.change_held(member, -1);
+    pub fn undo_release(&mut self, rank: &Rank) {
+        self.change_held(rank, -1);
     }
 
-    fn change_held(&mut self, member: &Member, sign: i64) {
-        let Some(position) = self.positions.get(&member.node).copied() else {
+    fn change_held(&mut self, rank: &Rank, sign: i64) {
+        let Some(position) = self.positions.get(&rank.node).copied() else {
             return;
         };
-        self.leave(position);
-        if let Some(tried) = &mut self.tried {
-            tried.push(member.node.clone());
+        self.leave_class(position);
+        if let Some(touched) = &mut self.touched {
+            touched.push(rank.node.clone());
         }
         let node = &mut self.nodes[position as usize];
         let add = |free: i64, held: u64| free.saturating_add(sign * signed(held));
-        node.cpu_milli = add(node.cpu_milli, member.cpu_milli);
-        node.memory_mib = add(node.memory_mib, member.memory_mib);
-        for grant in &member.devices {
+        node.cpu_milli = add(node.cpu_milli, rank.cpu_milli);
+        node.memory_mib = add(node.memory_mib, rank.memory_mib);
+        for grant in &rank.devices {
             let Some(device) = node.device_ids.iter().position(|id| *id == grant.device) else {
                 continue;
             };
@@ -335,28 +333,28 @@ impl Inventory {
             device.share_milli = device.share_milli.saturating_add(sign as i32 * share_milli);
             device.memory_mib = add(device.memory_mib, grant.memory_mib);
         }
-        self.enter(position);
+        self.enter_class(position);
     }
 
     /// Gives back what [`Self::take`] took for these members. Nodes and devices that are not here any
     /// more are passed over.
-    pub fn give_back(&mut self, demand: impl Into<Shape>, members: &[MemberPlacement]) {
-        self.change_members(demand, members, 1);
+    pub fn deallocate(&mut self, demand: impl Into<Shape>, ranks: &[RankPlacement]) {
+        self.change_ranks(demand, ranks, 1);
     }
 
-    /// Takes what [`Self::give_back`] gave.
-    pub fn take_back(&mut self, demand: impl Into<Shape>, members: &[MemberPlacement]) {
-        self.change_members(demand, members, -1);
+    /// Takes what [`Self::deallocate`] gave.
+    pub fn reallocate(&mut self, demand: impl Into<Shape>, ranks: &[RankPlacement]) {
+        self.change_ranks(demand, ranks, -1);
     }
 
-    fn change_members(&mut self, demand: impl Into<Shape>, members: &[MemberPlacement], sign: i64) {
-        let ranking = self.rank(demand.into());
-        for member in members {
-            let Some(position) = self.positions.get(&member.node).copied() else {
+    fn change_ranks(&mut self, demand: impl Into<Shape>, ranks: &[RankPlacement], sign: i64) {
+        let ranking = self.ranking_for(demand.into());
+        for rank in ranks {
+            let Some(position) = self.positions.get(&rank.node).copied() else {
                 continue;
             };
             let ids = &self.nodes[position as usize].device_ids;
-            let devices: Vec<usize> = member
+            let devices: Vec<usize> = rank
                 .devices
                 .iter()
                 .filter_map(|device| ids.iter().position(|id| id == device))
@@ -367,9 +365,9 @@ impl Inventory {
 
     /// Adds `sign` times the ranking's shape to what is free on these devices of a node.
     fn change(&mut self, position: u32, ranking: usize, devices: &[usize], sign: i64) {
-        self.leave(position);
-        if let Some(tried) = &mut self.tried {
-            tried.push(self.nodes[position as usize].name.clone());
+        self.leave_class(position);
+        if let Some(touched) = &mut self.touched {
+            touched.push(self.nodes[position as usize].name.clone());
         }
         let ranking = &mut self.rankings[ranking];
         let (cpu_milli, memory_mib, share_milli) = (
@@ -377,37 +375,37 @@ impl Inventory {
             signed(ranking.shape.memory_mib),
             i32::try_from(ranking.shape.share_milli).unwrap_or(i32::MAX),
         );
-        let needs: &Needs = ranking.needs(&self.catalogue);
+        let needs: &MemoryNeeds = ranking.needs(&self.catalogue);
         let node = &mut self.nodes[position as usize];
         node.cpu_milli = node.cpu_milli.saturating_add(sign * cpu_milli);
         node.memory_mib = node.memory_mib.saturating_add(sign * memory_mib);
         for device in devices {
             let device = &mut node.devices[*device];
-            let need_mib = valuation::need(needs, device.kind).unwrap_or(0);
+            let need_mib = valuation::required_mib(needs, device.kind).unwrap_or(0);
             device.share_milli = device.share_milli.saturating_add(sign as i32 * share_milli);
             device.memory_mib = device.memory_mib.saturating_add(sign * need_mib);
         }
-        self.enter(position);
+        self.enter_class(position);
     }
 
     /// Takes a node out of its class.
-    fn leave(&mut self, position: u32) {
+    fn leave_class(&mut self, position: u32) {
         let node = &self.nodes[position as usize];
         let class = &mut self.classes[node.class as usize];
         class.nodes.remove(&(node.order, position));
-        if !class.is_unsettled {
-            class.is_unsettled = true;
-            self.unsettled.push(node.class);
+        if !class.is_dirty {
+            class.is_dirty = true;
+            self.dirty.push(node.class);
         }
     }
 
     /// Puts a node into the class of its state.
-    fn enter(&mut self, position: u32) {
-        if self.classes.len().max(self.populated.len()) > 2 * self.nodes.len() + SPARE {
-            self.tidy();
+    fn enter_class(&mut self, position: u32) {
+        if self.classes.len().max(self.populated.len()) > 2 * self.nodes.len() + COMPACTION_SLACK {
+            self.compact();
             // A trial must not depend on when this happens.
-            if self.tried.is_none() {
-                self.settle_ties();
+            if self.touched.is_none() {
+                self.update_ties();
             }
         }
         let state = self.nodes[position as usize].state();
@@ -423,52 +421,52 @@ impl Inventory {
             self.populated.push(class);
         }
         entered.nodes.insert((node.order, position));
-        if !entered.is_unsettled {
-            entered.is_unsettled = true;
-            self.unsettled.push(class);
+        if !entered.is_dirty {
+            entered.is_dirty = true;
+            self.dirty.push(class);
         }
     }
 
     fn add_class(&mut self, state: Arc<NodeState>) -> ClassId {
         let id = self.classes.len() as ClassId;
-        self.classes.push(Class {
-            worth: self.valuation.worth(&self.catalogue, &state),
+        self.classes.push(NodeClass {
+            value: self.valuation.value(&self.catalogue, &state),
             state: state.clone(),
             nodes: BTreeSet::new(),
             tie: (0, 0),
-            is_unsettled: false,
+            is_dirty: false,
         });
         self.class_ids.insert(state, id);
         id
     }
 
     /// Forgets empty classes, and has everything valued and ranked anew. The order of classes stays.
-    fn tidy(&mut self) {
+    fn compact(&mut self) {
         let mut classes = std::mem::take(&mut self.classes);
         classes.retain(|class| !class.nodes.is_empty());
         classes.sort_by_key(|class| class.tie.1);
         self.class_ids.clear();
         self.populated.clear();
-        self.unsettled.clear();
+        self.dirty.clear();
         for ranking in &mut self.rankings {
-            ranking.forget();
+            ranking.reset();
         }
         for class in classes {
             let id = self.add_class(class.state);
             for (_, position) in &class.nodes {
                 self.nodes[*position as usize].class = id;
             }
-            let kept = &mut self.classes[id as usize];
-            kept.tie = (class.tie.0, self.populated.len());
-            kept.nodes = class.nodes;
-            kept.is_unsettled = true;
+            let retained = &mut self.classes[id as usize];
+            retained.tie = (class.tie.0, self.populated.len());
+            retained.nodes = class.nodes;
+            retained.is_dirty = true;
             self.populated.push(id);
-            self.unsettled.push(id);
+            self.dirty.push(id);
         }
     }
 
     /// Whether a node is here as the state has it now.
-    fn agrees(&self, position: u32, node: &Node) -> bool {
+    fn is_up_to_date(&self, position: u32, node: &Node) -> bool {
         let free = &self.nodes[position as usize];
         let layout = &self.catalogue.layouts[free.layout as usize];
         let description = &node.description;
@@ -482,13 +480,13 @@ impl Inventory {
             && free.rack == self.rack_of(description)
             && (0..free.devices.len()).all(|at| {
                 let (device, grants) = (&description.devices[at], &node.devices[at]);
-                let here = &free.devices[at];
-                let kind = &self.catalogue.kinds[usize::from(here.kind)];
+                let cached = &free.devices[at];
+                let kind = &self.catalogue.kinds[usize::from(cached.kind)];
                 kind.memory_mib == device.memory_mib
                     && kind.model == device.model
                     && free.device_ids[at] == device.id
-                    && free.wiring[at] == device.wiring
-                    && (here.share_milli, here.memory_mib) == free_of(device.memory_mib, grants)
+                    && free.topology[at] == device.wiring
+                    && (cached.share_milli, cached.memory_mib) == free_of(device.memory_mib, grants)
             })
     }
 
@@ -496,11 +494,11 @@ impl Inventory {
         self.racks.get(description.rack.as_ref()?).copied()
     }
 
-    fn read(&mut self, node: &Node) -> Option<Free> {
+    fn build_entry(&mut self, node: &Node) -> Option<NodeEntry> {
         let description = &node.description;
         let mut devices = Vec::with_capacity(description.devices.len());
         for (device, grants) in description.devices.iter().zip(&node.devices) {
-            let kind = self.catalogue.kind(Kind {
+            let kind = self.catalogue.kind(DeviceKind {
                 model: device.model.clone(),
                 memory_mib: device.memory_mib,
             })?;
@@ -519,17 +517,19 @@ impl Inventory {
             devices: kinds,
             runtimes: description.runtimes.clone(),
         })?;
-        let places = topology::places(description);
+        let locations = topology::locations(description);
         if let Some(rack) = &description.rack
             && !self.racks.contains_key(rack)
         {
             let number = u32::try_from(self.racks.len()).unwrap_or(u32::MAX);
             self.racks.insert(rack.clone(), number);
         }
-        Some(Free {
-            is_wired: places.iter().any(|place| *place != Place::default()),
-            places,
-            wiring: description.devices.iter().map(|at| at.wiring).collect(),
+        Some(NodeEntry {
+            has_topology: locations
+                .iter()
+                .any(|location| *location != Location::default()),
+            locations,
+            topology: description.devices.iter().map(|at| at.wiring).collect(),
             rack: self.rack_of(description),
             name: description.name.clone(),
             order: 0,
@@ -561,26 +561,26 @@ fn free_of(memory_mib: u64, grants: &DeviceGrants) -> (i32, i64) {
     )
 }
 
-impl Free {
+impl NodeEntry {
     pub(super) fn state(&self) -> NodeState {
         let mut devices = self.devices.clone();
         devices.sort_unstable();
-        let mut wired = Vec::new();
-        if self.is_wired {
-            wired.extend(
+        let mut located = Vec::new();
+        if self.has_topology {
+            located.extend(
                 self.devices
                     .iter()
                     .copied()
-                    .zip(self.places.iter().copied()),
+                    .zip(self.locations.iter().copied()),
             );
-            wired.sort_unstable();
+            located.sort_unstable();
         }
         NodeState {
             layout: self.layout,
             cpu_milli: self.cpu_milli,
             memory_mib: self.memory_mib,
             devices,
-            wired,
+            topology: located,
         }
     }
 }

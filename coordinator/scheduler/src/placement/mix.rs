@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// Shapes told apart. One more halves every count and forgets the rarest, so that a mix stays small
 /// whatever people submit, and what they ask now outweighs what they asked once.
-const MOST_SHAPES: usize = 4_096;
+const MAX_SHAPES: usize = 4_096;
 
 /// How often each shape of demand comes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,18 +20,18 @@ impl Mix {
     }
 
     /// Counts members of one shape.
-    pub fn observe(&mut self, shape: &Shape, members: u64) {
+    pub fn observe(&mut self, shape: &Shape, ranks: u64) {
         if let Some(count) = self.counts.get_mut(shape) {
-            *count = count.saturating_add(members);
+            *count = count.saturating_add(ranks);
             return;
         }
-        while self.counts.len() >= MOST_SHAPES {
+        while self.counts.len() >= MAX_SHAPES {
             self.counts.retain(|_, count| {
                 *count /= 2;
                 *count > 0
             });
         }
-        self.counts.insert(shape.clone(), members);
+        self.counts.insert(shape.clone(), ranks);
     }
 
     /// Whether it knows of no demand for devices: then there is nothing to value nodes by.
@@ -59,23 +59,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mix_of_endless_shapes_stays_small_and_keeps_what_comes_often() {
+    fn mix_stays_bounded_and_retains_frequent_shapes() {
         let mut mix = Mix::new();
         mix.observe(&share_of(500, 0), 1_000);
         for cpu_milli in 1..10_000 {
             mix.observe(&share_of(500, cpu_milli), 1);
         }
-        assert!(mix.counts.len() <= MOST_SHAPES);
+        assert!(mix.counts.len() <= MAX_SHAPES);
         assert!(mix.counts.contains_key(&share_of(500, 0)));
     }
 
     #[test]
-    fn demand_without_devices_alone_is_no_mix_to_value_nodes_by() {
+    fn cpu_only_mix_is_empty() {
         let mut mix = Mix::new();
         assert!(mix.is_empty());
-        let mut bare = share_of(1_000, 1_000);
-        bare.devices = 0;
-        mix.observe(&bare, 5);
+        let mut cpu_only = share_of(1_000, 1_000);
+        cpu_only.devices = 0;
+        mix.observe(&cpu_only, 5);
         assert!(mix.is_empty());
         mix.observe(&share_of(10, 0), 1);
         assert!(!mix.is_empty());

@@ -5,8 +5,8 @@
 //! since the shape was last asked for are scored again: no decision scans the nodes.
 //!
 //! The score is a loss: what the node was worth less what it is worth afterwards. Who says what a
-//! node is worth is a [`Valuation`]: without a known mix, packing ([`Valuation::Tight`]); with one,
-//! [`FillingValues`], which ask what the mix would still fill there at the [`prices`] that the
+//! node is worth is a [`Valuation`]: without a known mix, packing ([`Valuation::BestFit`]); with one,
+//! [`MixValues`], which ask what the mix would still fill there at the [`prices`] that the
 //! whole cluster and the whole mix settle on.
 //!
 //! Before the loss comes the wiring between devices, where it is known: a node on which they are behind

@@ -2,7 +2,7 @@
 
 use super::class::{Catalogue, signed};
 use super::shape::Shape;
-use super::valuation::Needs;
+use super::valuation::MemoryNeeds;
 use std::collections::BTreeSet;
 
 /// A class of nodes in equal state, by number within one inventory.
@@ -11,10 +11,10 @@ pub(super) type ClassId = u32;
 /// Where a class stands among others of equal loss: by one of its nodes and, where one node has been the
 /// first of several classes, by when it was: the length of the inventory's log then. A node's own order
 /// first, so that it does not matter what the inventory went through before.
-pub(super) type Tie = (u64, usize);
+pub(super) type TieBreaker = (u64, usize);
 
 /// Islands beyond one that the devices stand on, loss, tie, and the class.
-pub(super) type Rank = (u8, i64, Tie, ClassId);
+pub(super) type RankingEntry = (u8, i64, TieBreaker, ClassId);
 
 /// The classes that fit a shape, by wiring, by loss and then by tie. An entry whose tie is not its class's any
 /// more is stale: the class was empty meanwhile, and stands again under its new tie.
@@ -23,7 +23,7 @@ pub(super) struct Ranking {
     pub shape: Shape,
     /// Memory needed of each kind of device.
     needs: Vec<Option<i64>>,
-    pub ranked: BTreeSet<Rank>,
+    pub ranked: BTreeSet<RankingEntry>,
     /// How much of the inventory's log of populated classes is ranked here.
     pub seen: usize,
 }
@@ -39,15 +39,15 @@ impl Ranking {
     }
 
     /// Starts over, for classes have new numbers or nodes new worth.
-    pub fn forget(&mut self) {
+    pub fn reset(&mut self) {
         self.ranked.clear();
         self.seen = 0;
     }
 
     /// Memory needed of each kind of device in the catalogue.
-    pub fn needs(&mut self, catalogue: &Catalogue) -> &Needs {
+    pub fn needs(&mut self, catalogue: &Catalogue) -> &MemoryNeeds {
         for kind in &catalogue.kinds[self.needs.len()..] {
-            let need = self.shape.need_of(&kind.model, kind.memory_mib);
+            let need = self.shape.required_mib(&kind.model, kind.memory_mib);
             self.needs.push(need.map(signed));
         }
         &self.needs

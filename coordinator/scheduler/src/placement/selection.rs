@@ -1,19 +1,19 @@
 //! Selects the best nodes and devices of an inventory for a run.
 
 use super::class::{FreeDevice, NodeState};
-use super::inventory::{Free, Inventory};
-use super::ranking::{ClassId, Rank, Ranking};
+use super::inventory::{Inventory, NodeEntry};
+use super::ranking::{ClassId, Ranking, RankingEntry};
 use super::shape::Shape;
 use super::topology::{self, Gang};
-use super::valuation::{Needs, can_take};
+use super::valuation::{MemoryNeeds, can_take};
 use coordinator_admission::NodeDescription;
-use coordinator_core::placement::MemberPlacement;
+use coordinator_core::placement::RankPlacement;
 use platform_spec::NodeName;
 
 /// Shapes that keep a ranking. One more than that, and all are ranked anew as they come.
-const MOST_RANKINGS: usize = 1_024;
+const MAX_RANKINGS: usize = 1_024;
 /// Near nodes looked at for one choice.
-const MOST_NEAR: usize = 64;
+const MAX_NEAR_NODES: usize = 64;
 
 impl Inventory {
     /// Where this many members would go, each on a node of its own, and takes nothing. `None`: there
@@ -22,8 +22,8 @@ impl Inventory {
         &mut self,
         demand: impl Into<Shape>,
         gang: impl Into<Gang<'a>>,
-    ) -> Option<Vec<MemberPlacement>> {
-        let ranking = self.rank(demand.into());
+    ) -> Option<Vec<RankPlacement>> {
+        let ranking = self.ranking_for(demand.into());
         let chosen = self.pick(ranking, gang.into())?;
         Some(
             chosen
@@ -40,18 +40,18 @@ impl Inventory {
         gang: Gang<'_>,
     ) -> Option<Vec<(u32, Vec<usize>)>> {
         self.catch_up(ranking);
-        let members = gang.members;
+        let ranks = gang.ranks;
         // Racks can only be chosen among all the nodes that have room; without any, the first will do.
         // Those that were seen and are gone make no difference: all nodes are of no rack then.
-        let across_racks = members > 1 && !self.racks.is_empty();
-        let is_replica = members == 1 && !gang.apart_from.is_empty();
+        let across_racks = ranks > 1 && !self.racks.is_empty();
+        let is_replica = ranks == 1 && !gang.apart_from.is_empty();
         let candidates = if across_racks || is_replica {
             usize::MAX
         } else {
-            members
+            ranks
         };
         let mut chosen = self.best(ranking, candidates);
-        if chosen.len() < members {
+        if chosen.len() < ranks {
             return None;
         }
         if across_racks {
@@ -59,19 +59,19 @@ impl Inventory {
                 .iter()
                 .map(|node| (self.nodes[node.1 as usize].rack, *node))
                 .collect();
-            chosen = topology::across_racks(&in_racks, members, gang.spread);
+            chosen = topology::across_racks(&in_racks, ranks, gang.spread);
         }
         if is_replica {
             chosen = vec![self.farthest_from(gang.apart_from, &chosen)?];
         } else if let ([first], false) = (chosen.as_mut_slice(), gang.near.is_empty())
-            && let Some(near) = self.as_good_and_near(ranking, gang.near)
+            && let Some(near) = self.best_near(ranking, gang.near)
         {
             *first = near;
         }
         let ranking = &mut self.rankings[ranking];
         let shape = ranking.shape.clone();
         let needs = ranking.needs(&self.catalogue);
-        let mut picked = Vec::with_capacity(members);
+        let mut picked = Vec::with_capacity(ranks);
         let mut devices: Option<(ClassId, Vec<FreeDevice>)> = None;
         for (id, position) in chosen {
             if devices.as_ref().is_none_or(|(of, _)| *of != id) {
@@ -81,7 +81,7 @@ impl Inventory {
                     &shape,
                     needs,
                     &class.state,
-                    class.worth,
+                    class.value,
                 );
                 devices = assessed.map(|(_, devices)| (id, devices));
             }
@@ -111,12 +111,12 @@ impl Inventory {
     }
 
     /// The first so many nodes of a ranking, each with its class.
-    fn best(&mut self, ranking: usize, most: usize) -> Vec<(ClassId, u32)> {
+    fn best(&mut self, ranking: usize, limit: usize) -> Vec<(ClassId, u32)> {
         let ranking = &mut self.rankings[ranking];
-        let mut found = Vec::with_capacity(most.min(self.positions.len()));
+        let mut found = Vec::with_capacity(limit.min(self.positions.len()));
         let mut stale = Vec::new();
         for entry in &ranking.ranked {
-            if found.len() == most {
+            if found.len() == limit {
                 break;
             }
             let (_, _, tie, id) = *entry;
@@ -125,7 +125,7 @@ impl Inventory {
                 stale.push(*entry);
                 continue;
             }
-            let nodes = class.nodes.iter().take(most - found.len());
+            let nodes = class.nodes.iter().take(limit - found.len());
             found.extend(nodes.map(|(_, position)| (id, *position)));
         }
         for entry in &stale {
@@ -135,10 +135,10 @@ impl Inventory {
     }
 
     /// One of these nodes, if it is as good a choice as the best.
-    fn as_good_and_near(&self, ranking: usize, near: &[NodeName]) -> Option<(ClassId, u32)> {
+    fn best_near(&self, ranking: usize, near: &[NodeName]) -> Option<(ClassId, u32)> {
         let ranked = &self.rankings[ranking].ranked;
         let (islands, loss, _, _) = *ranked.first()?;
-        near.iter().take(MOST_NEAR).find_map(|name| {
+        near.iter().take(MAX_NEAR_NODES).find_map(|name| {
             let position = *self.positions.get(name)?;
             let id = self.nodes[position as usize].class;
             let tie = self.classes[id as usize].tie;
@@ -149,11 +149,11 @@ impl Inventory {
     }
 
     /// The ranking of a shape.
-    pub(super) fn rank(&mut self, shape: Shape) -> usize {
+    pub(super) fn ranking_for(&mut self, shape: Shape) -> usize {
         if let Some(ranking) = self.ranking_ids.get(&shape) {
             return *ranking;
         }
-        if self.rankings.len() >= MOST_RANKINGS {
+        if self.rankings.len() >= MAX_RANKINGS {
             self.rankings.clear();
             self.ranking_ids.clear();
         }
@@ -177,27 +177,26 @@ impl Inventory {
                 &shape,
                 ranking.needs(&self.catalogue),
                 &class.state,
-                class.worth,
+                class.value,
             );
             if let Some((loss, _)) = assessed {
-                let islands =
-                    islands_beyond_one(&shape, ranking.needs(&self.catalogue), &class.state);
-                let rank: Rank = (islands, loss, class.tie, *id);
-                ranking.ranked.insert(rank);
+                let islands = extra_islands(&shape, ranking.needs(&self.catalogue), &class.state);
+                let entry: RankingEntry = (islands, loss, class.tie, *id);
+                ranking.ranked.insert(entry);
             }
         }
         ranking.seen = self.populated.len();
     }
 }
 
-impl Free {
+impl NodeEntry {
     /// Positions of devices in these states, or of others that fit and lie closer together.
     fn closest(&self, states: &[FreeDevice], fits: impl Fn(&FreeDevice) -> bool) -> Vec<usize> {
-        topology::on_fewest_islands(&self.devices, &self.places, states, fits)
+        topology::on_fewest_islands(&self.devices, &self.locations, states, fits)
     }
 
-    pub(super) fn placement(&self, devices: &[usize]) -> MemberPlacement {
-        MemberPlacement {
+    pub(super) fn placement(&self, devices: &[usize]) -> RankPlacement {
+        RankPlacement {
             node: self.name.clone(),
             devices: devices
                 .iter()
@@ -208,9 +207,9 @@ impl Free {
 }
 
 /// Islands beyond one that the shape's devices would have to stand on, on a node in this state.
-fn islands_beyond_one(shape: &Shape, needs: &Needs, state: &NodeState) -> u8 {
-    topology::islands_beyond_one(
-        &state.wired,
+fn extra_islands(shape: &Shape, needs: &MemoryNeeds, state: &NodeState) -> u8 {
+    topology::extra_islands(
+        &state.topology,
         |device| can_take(device, shape, needs),
         shape.devices as usize,
     )
@@ -235,14 +234,14 @@ impl Inventory {
             let needs = ranking.needs(&self.catalogue);
             let mut scanned = std::collections::BTreeSet::new();
             for (id, class) in (0..).zip(&self.classes) {
-                let (state, worth) = (&class.state, class.worth);
+                let (state, value) = (&class.state, class.value);
                 let assessed = self
                     .valuation
-                    .assess(&self.catalogue, &shape, needs, state, worth);
+                    .assess(&self.catalogue, &shape, needs, state, value);
                 if let Some((loss, _)) = assessed
                     && !class.nodes.is_empty()
                 {
-                    let islands = islands_beyond_one(&shape, needs, state);
+                    let islands = extra_islands(&shape, needs, state);
                     scanned.insert((islands, loss, class.tie, id));
                 }
             }

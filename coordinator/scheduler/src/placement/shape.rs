@@ -1,6 +1,6 @@
 //! What one member asks of one node, as placement sees it.
 
-use platform_spec::{MemberDemand, is_of_model};
+use platform_spec::{RankDemand, matches_gpu_model};
 
 /// What one member asks of one node. Equal shapes are placed by one ranking and counted as one in a
 /// [`super::Mix`].
@@ -28,8 +28,8 @@ pub struct Shape {
     pub runtime: &'static str,
 }
 
-impl From<&MemberDemand> for Shape {
-    fn from(demand: &MemberDemand) -> Self {
+impl From<&RankDemand> for Shape {
+    fn from(demand: &RankDemand) -> Self {
         Self {
             devices: demand.devices,
             share_milli: demand.share_milli,
@@ -54,26 +54,26 @@ impl From<&Shape> for Shape {
 impl Shape {
     /// Whether a device of this model will do.
     pub fn accepts(&self, device_model: &str) -> bool {
-        let is_asked = self.gpu_models.is_empty()
+        let is_listed = self.gpu_models.is_empty()
             || self
                 .gpu_models
                 .iter()
-                .any(|asked| is_of_model(device_model, asked));
-        is_asked
+                .any(|requested| matches_gpu_model(device_model, requested));
+        is_listed
             && self
                 .only_model
                 .as_deref()
                 .is_none_or(|only| only == device_model)
     }
 
-    /// Memory it takes of a device with `device_memory_mib`: the rule is [`MemberDemand::memory_on`]'s.
+    /// Memory it takes of a device with `device_memory_mib`: the rule is [`RankDemand::memory_on`]'s.
     pub fn memory_on(&self, device_memory_mib: u64) -> u64 {
         self.demand().memory_on(device_memory_mib)
     }
 
     /// What it takes of devices, whatever their model.
-    fn demand(&self) -> MemberDemand {
-        MemberDemand {
+    fn demand(&self) -> RankDemand {
+        RankDemand {
             devices: self.devices,
             share_milli: self.share_milli,
             gpu_memory_mib: self.gpu_memory_mib,
@@ -93,10 +93,10 @@ impl Shape {
     }
 
     /// Memory needed of a device, `None` when such a device will never do.
-    pub(super) fn need_of(&self, model: &str, memory_mib: u64) -> Option<u64> {
+    pub(super) fn required_mib(&self, model: &str, memory_mib: u64) -> Option<u64> {
         let demand = self.demand();
         let need_mib = demand.memory_on(memory_mib);
-        let is_enough = need_mib <= demand.memory_given_out(memory_mib);
+        let is_enough = need_mib <= demand.allocatable_memory(memory_mib);
         (self.accepts(model) && is_enough).then_some(need_mib)
     }
 }

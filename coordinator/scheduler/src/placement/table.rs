@@ -22,18 +22,18 @@ const PART_MILLI: f64 = 10.0;
 /// points worse on clusters where CPU is scarce; twice as many are no better.
 const CPU_STEPS: f64 = 128.0;
 /// A step of CPU is no smaller, so that small nodes have few.
-const LEAST_STEP_MILLI: f64 = 250.0;
+const MIN_STEP_MILLI: f64 = 250.0;
 /// How much of a step an offer may pass a whole number by before it counts as one more: rounding up
 /// always would make ten offers that fill a node seem not to fit.
 const STEP_SLACK: f64 = 0.2;
 /// Values kept of states of devices. Past it they are computed anew.
-const MOST_REMEMBERED: usize = 16_384;
+const MAX_CACHED_STATES: usize = 16_384;
 /// Keeps sums of weights within a double.
-const LARGEST_SUM: f64 = 1e280;
-const SMALLEST_SUM: f64 = 1e-300;
+const MAX_SUM: f64 = 1e280;
+const MIN_SUM: f64 = 1e-300;
 
 /// One kind of device within a frame.
-struct KindFrame {
+struct KindGrid {
     kind: KindId,
     /// Distinct sizes of offers for one such device: parts, steps.
     cells: Vec<(usize, usize)>,
@@ -42,24 +42,24 @@ struct KindFrame {
 }
 
 /// A layout on the grid, with the size of each offer there.
-pub(super) struct Frame {
+pub(super) struct Grid {
     step_cpu_milli: f64,
     cpu_milli_per_mib: f64,
     steps: usize,
-    kinds: Vec<KindFrame>,
+    kinds: Vec<KindGrid>,
     /// Position in `kinds` of each device: the most frequent kind first.
     devices: Vec<usize>,
     /// Devices of the most frequent kind.
-    alike: usize,
+    primary_count: usize,
     /// Offers of several devices: offer, devices, steps.
-    several: Vec<(usize, usize, usize)>,
+    multi_device: Vec<(usize, usize, usize)>,
     /// Offers without devices: offer, steps.
-    bare: Vec<(usize, usize)>,
+    cpu_only: Vec<(usize, usize)>,
 }
 
 /// What the sums are taken at.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Climate {
+pub(super) struct SolverParams {
     /// Softness, in thousandths of a device.
     pub temperature_milli: f64,
     /// What a core is about worth, in thousandths of a device. Sums for more CPU are divided by its
@@ -69,7 +69,7 @@ pub(super) struct Climate {
 
 /// A frame's sums for one set of weights.
 pub(super) struct Table {
-    climate: Climate,
+    params: SolverParams,
     /// What one step of CPU divides the sums by.
     decay: f64,
     /// By kind, parts free and steps free.
@@ -78,25 +78,25 @@ pub(super) struct Table {
     whole: Vec<Vec<f64>>,
     /// Logarithms of what `whole` was divided by.
     offset: Vec<f64>,
-    remembered: BTreeMap<Vec<(KindId, u8)>, Vec<f64>>,
+    cache: BTreeMap<Vec<(KindId, u8)>, Vec<f64>>,
 }
 
 /// Parts of a device that are free, by share and by memory, whichever is less.
-pub(super) fn parts_free(share_milli: i32, memory_mib: i64, of_memory_mib: u64) -> usize {
+pub(super) fn parts_free(share_milli: i32, memory_mib: i64, total_mib: u64) -> usize {
     let share = f64::from(share_milli.max(0));
-    let memory = if of_memory_mib == 0 {
+    let memory = if total_mib == 0 {
         share
     } else {
-        memory_mib.max(0) as f64 * 1_000.0 / of_memory_mib as f64
+        memory_mib.max(0) as f64 * 1_000.0 / total_mib as f64
     };
     ((share.min(memory) / PART_MILLI + 1e-9) as usize).min(DEVICE_PARTS)
 }
 
-impl Frame {
+impl Grid {
     /// The layout with the offers that an empty node of it could hold.
-    pub fn of(layout: &Layout, catalogue: &Catalogue, offers: &[Offer]) -> Self {
+    pub fn of(layout: &Layout, catalogue: &Catalogue, shapes: &[PricedShape]) -> Self {
         let cpu_milli = layout.cpu_milli as f64;
-        let step_cpu_milli = (cpu_milli / CPU_STEPS).max(LEAST_STEP_MILLI);
+        let step_cpu_milli = (cpu_milli / CPU_STEPS).max(MIN_STEP_MILLI);
         let steps = (cpu_milli / step_cpu_milli) as usize;
         let cpu_milli_per_mib = if layout.memory_mib == 0 {
             0.0
@@ -114,32 +114,32 @@ impl Frame {
             .enumerate()
             .flat_map(|(position, (_, count))| std::iter::repeat_n(position, *count))
             .collect();
-        let alike = counts.first().map_or(0, |(_, count)| *count);
-        let mut frame = Self {
+        let primary_count = counts.first().map_or(0, |(_, count)| *count);
+        let mut grid = Self {
             step_cpu_milli,
             cpu_milli_per_mib,
             steps,
             kinds: counts
                 .iter()
-                .map(|(kind, _)| KindFrame {
+                .map(|(kind, _)| KindGrid {
                     kind: *kind,
                     cells: Vec::new(),
-                    cell_of: vec![None; offers.len()],
+                    cell_of: vec![None; shapes.len()],
                 })
                 .collect(),
             devices,
-            alike,
-            several: Vec::new(),
-            bare: Vec::new(),
+            primary_count,
+            multi_device: Vec::new(),
+            cpu_only: Vec::new(),
         };
-        for (number, offer) in offers.iter().enumerate() {
-            frame.add(layout, catalogue, number, offer);
+        for (number, priced) in shapes.iter().enumerate() {
+            grid.add(layout, catalogue, number, priced);
         }
-        frame
+        grid
     }
 
-    fn add(&mut self, layout: &Layout, catalogue: &Catalogue, number: usize, offer: &Offer) {
-        let shape = &offer.shape;
+    fn add(&mut self, layout: &Layout, catalogue: &Catalogue, number: usize, priced: &PricedShape) {
+        let shape = &priced.shape;
         let fits = shape.cpu_milli <= layout.cpu_milli
             && shape.memory_mib <= layout.memory_mib
             && layout.runtimes.contains(shape.runtime);
@@ -150,11 +150,11 @@ impl Frame {
             return;
         }
         match shape.devices {
-            0 => self.bare.push((number, size.max(1))),
+            0 => self.cpu_only.push((number, size.max(1))),
             1 => {
-                for frame in &mut self.kinds {
-                    let kind = &catalogue.kinds[usize::from(frame.kind)];
-                    let Some(need_mib) = shape.need_of(&kind.model, kind.memory_mib) else {
+                for grid in &mut self.kinds {
+                    let kind = &catalogue.kinds[usize::from(grid.kind)];
+                    let Some(need_mib) = shape.required_mib(&kind.model, kind.memory_mib) else {
                         continue;
                     };
                     let by_memory = if kind.memory_mib == 0 {
@@ -164,41 +164,45 @@ impl Frame {
                     };
                     let parts = f64::from(shape.share_milli).max(by_memory) / PART_MILLI - 1e-9;
                     let cell = ((parts.ceil().max(1.0) as usize).min(DEVICE_PARTS), size);
-                    let position = frame.cells.iter().position(|known| *known == cell);
-                    frame.cell_of[number] = Some(position.unwrap_or_else(|| {
-                        frame.cells.push(cell);
-                        frame.cells.len() - 1
+                    let position = grid.cells.iter().position(|known| *known == cell);
+                    grid.cell_of[number] = Some(position.unwrap_or_else(|| {
+                        grid.cells.push(cell);
+                        grid.cells.len() - 1
                     }));
                 }
             }
-            several => {
+            multi => {
                 let kind = self
                     .kinds
                     .first()
-                    .map(|frame| &catalogue.kinds[usize::from(frame.kind)]);
-                let several = several as usize;
-                if several <= self.alike
-                    && kind
-                        .is_some_and(|kind| shape.need_of(&kind.model, kind.memory_mib).is_some())
+                    .map(|grid| &catalogue.kinds[usize::from(grid.kind)]);
+                let multi = multi as usize;
+                if multi <= self.primary_count
+                    && kind.is_some_and(|kind| {
+                        shape.required_mib(&kind.model, kind.memory_mib).is_some()
+                    })
                 {
-                    self.several.push((number, several, size));
+                    self.multi_device.push((number, multi, size));
                 }
             }
         }
     }
 
     /// Whether an empty node could hold the offer of this number.
-    pub fn holds(&self, number: usize) -> bool {
+    pub fn fits_shape(&self, number: usize) -> bool {
         self.kinds.iter().any(|kind| kind.cell_of[number].is_some())
             || self
-                .several
+                .multi_device
                 .iter()
-                .any(|(several, _, _)| *several == number)
-            || self.bare.iter().any(|(bare, _)| *bare == number)
+                .any(|(multi, _, _)| *multi == number)
+            || self
+                .cpu_only
+                .iter()
+                .any(|(cpu_only, _)| *cpu_only == number)
     }
 
-    fn step_milli(&self, climate: Climate) -> f64 {
-        climate.core_milli * self.step_cpu_milli / 1_000.0
+    fn step_milli(&self, params: SolverParams) -> f64 {
+        params.core_milli * self.step_cpu_milli / 1_000.0
     }
 
     /// Multiplications that one [`Self::solve`] and one [`Self::supply`] take, about.
@@ -209,36 +213,36 @@ impl Frame {
     }
 
     /// Sums over all fillings, for these weights of the offers.
-    pub fn solve(&self, weights: &[f64], climate: Climate) -> Table {
+    pub fn solve(&self, weights: &[f64], params: SolverParams) -> Table {
         let length = self.steps + 1;
-        let decay = (-self.step_milli(climate) / climate.temperature_milli).exp();
-        let mut bare = powers(decay, length);
-        for (number, size) in &self.bare {
+        let decay = (-self.step_milli(params) / params.temperature_milli).exp();
+        let mut cpu_only = powers(decay, length);
+        for (number, size) in &self.cpu_only {
             let weight = weights[*number] * decay.powi(*size as i32);
             for step in *size..length {
-                bare[step] = (bare[step] + bare[step - size] * weight).min(LARGEST_SUM);
+                cpu_only[step] = (cpu_only[step] + cpu_only[step - size] * weight).min(MAX_SUM);
             }
         }
         let partial: Vec<_> = self
             .kinds
             .iter()
-            .map(|kind| self.solve_device(kind, weights, climate.temperature_milli, decay))
+            .map(|kind| self.solve_device(kind, weights, params.temperature_milli, decay))
             .collect();
         let mut table = Table {
-            climate,
+            params,
             decay,
             partial,
             whole: Vec::with_capacity(self.devices.len() + 1),
             offset: Vec::with_capacity(self.devices.len() + 1),
-            remembered: BTreeMap::new(),
+            cache: BTreeMap::new(),
         };
-        table.push(bare, 0.0);
+        table.push(cpu_only, 0.0);
         for (before, position) in self.devices.iter().enumerate() {
             let count = before + 1;
             let device = &table.partial[*position][DEVICE_PARTS];
-            let mut sums = joined(&table.whole[before], device, decay);
-            for (number, devices, size) in &self.several {
-                if count <= self.alike && *devices <= count {
+            let mut sums = convolve(&table.whole[before], device, decay);
+            for (number, devices, size) in &self.multi_device {
+                if count <= self.primary_count && *devices <= count {
                     let weight = weights[*number]
                         * decay.powi(*size as i32)
                         * table.ratio(count - devices, before);
@@ -256,17 +260,17 @@ impl Frame {
 
     fn solve_device(
         &self,
-        kind: &KindFrame,
+        kind: &KindGrid,
         weights: &[f64],
         temperature_milli: f64,
         decay: f64,
     ) -> Vec<Vec<f64>> {
-        let nothing = powers(decay, self.steps + 1);
+        let empty = powers(decay, self.steps + 1);
         // What stays free costs its thousandths, so that sums stay near one whatever the device.
         let mut sums: Vec<Vec<f64>> = (0..=DEVICE_PARTS)
             .map(|parts| {
                 let idle = (-(parts as f64) * PART_MILLI / temperature_milli).exp();
-                nothing.iter().map(|sum| sum * idle).collect()
+                empty.iter().map(|sum| sum * idle).collect()
             })
             .collect();
         for ((parts, size), weight) in kind.cells.iter().zip(kind.cell_weights(weights, decay)) {
@@ -286,33 +290,33 @@ impl Frame {
         let length = self.steps + 1;
         let devices = self.devices.len();
         // Derivatives of the logarithm of the last sum by each of `whole`, and by each kind's sums.
-        let mut by_whole = vec![vec![0.0_f64; length]; devices + 1];
-        by_whole[devices][length - 1] = 1.0;
-        let mut by_device = vec![vec![0.0_f64; length]; self.kinds.len()];
+        let mut whole_grad = vec![vec![0.0_f64; length]; devices + 1];
+        whole_grad[devices][length - 1] = 1.0;
+        let mut device_grad = vec![vec![0.0_f64; length]; self.kinds.len()];
         for count in (1..=devices).rev() {
             let position = self.devices[count - 1];
-            let (lower, upper) = by_whole.split_at_mut(count);
+            let (lower, upper) = whole_grad.split_at_mut(count);
             let shrink = (table.offset[count - 1] - table.offset[count]).exp();
             let outer: Vec<f64> = upper[0].iter().map(|value| value * shrink).collect();
             let steps = differences(&table.partial[position][DEVICE_PARTS], table.decay);
             let rest = &table.whole[count - 1];
             let below = &mut lower[count - 1];
-            let by_device = &mut by_device[position];
+            let device_grad = &mut device_grad[position];
             for (step, outer) in outer.iter().enumerate().filter(|(_, outer)| **outer != 0.0) {
                 for size in 0..=step {
                     below[step - size] += outer * steps[size];
-                    by_device[size] += outer * rest[step - size];
+                    device_grad[size] += outer * rest[step - size];
                 }
             }
-            for (number, several, size) in &self.several {
-                if count > self.alike || *several > count {
+            for (number, multi, size) in &self.multi_device {
+                if count > self.primary_count || *multi > count {
                     continue;
                 }
                 let weight = weights[*number]
                     * table.decay.powi(*size as i32)
-                    * table.ratio(count - several, count - 1);
-                let rest = &table.whole[count - several];
-                let below = &mut lower[count - several];
+                    * table.ratio(count - multi, count - 1);
+                let rest = &table.whole[count - multi];
+                let below = &mut lower[count - multi];
                 let mut expected = 0.0;
                 for step in *size..length {
                     let flow = outer[step] * weight;
@@ -322,11 +326,11 @@ impl Frame {
                 supply[*number] += expected * nodes;
             }
         }
-        for (number, size) in &self.bare {
+        for (number, size) in &self.cpu_only {
             let weight = weights[*number] * table.decay.powi(*size as i32);
             let expected = series(*size, weight, length, |shift| {
                 (shift..length)
-                    .map(|step| by_whole[0][step] * table.whole[0][step - shift])
+                    .map(|step| whole_grad[0][step] * table.whole[0][step - shift])
                     .sum()
             });
             supply[*number] += expected * nodes;
@@ -334,8 +338,8 @@ impl Frame {
         for (position, kind) in self.kinds.iter().enumerate() {
             let decayed = kind.cell_weights(weights, table.decay);
             let sums = kind.cell_weights(weights, 1.0);
-            let by_device = &by_device[position];
-            let expected = self.expected_cells(kind, &decayed, table, position, by_device);
+            let device_grad = &device_grad[position];
+            let expected = self.expected_cells(kind, &decayed, table, position, device_grad);
             for (number, cell) in kind.cell_of.iter().enumerate() {
                 if let Some(cell) = *cell
                     && sums[cell] > 0.0
@@ -348,11 +352,11 @@ impl Frame {
 
     fn expected_cells(
         &self,
-        kind: &KindFrame,
+        kind: &KindGrid,
         weights: &[f64],
         table: &Table,
         position: usize,
-        by_device: &[f64],
+        device_grad: &[f64],
     ) -> Vec<f64> {
         let length = self.steps + 1;
         let steps: Vec<Vec<f64>> = table.partial[position]
@@ -368,10 +372,10 @@ impl Frame {
                     free -= parts;
                     shift += size;
                     power *= weight;
-                    let flow: f64 = by_device[shift..]
+                    let flow: f64 = device_grad[shift..]
                         .iter()
                         .zip(&steps[free])
-                        .map(|(by_device, step)| by_device * step)
+                        .map(|(device_grad, step)| device_grad * step)
                         .sum();
                     expected += power * flow;
                 }
@@ -381,7 +385,7 @@ impl Frame {
     }
 
     /// What a node of this frame is worth with so much free, in thousandths of a device.
-    pub fn worth(
+    pub fn value(
         &self,
         table: &mut Table,
         cpu_milli: i64,
@@ -399,15 +403,15 @@ impl Frame {
             .iter()
             .map(|(_, parts)| f64::from(*parts) * PART_MILLI)
             .sum();
-        if !table.remembered.contains_key(&free) {
-            if table.remembered.len() >= MOST_REMEMBERED {
-                table.remembered.clear();
+        if !table.cache.contains_key(&free) {
+            if table.cache.len() >= MAX_CACHED_STATES {
+                table.cache.clear();
             }
             let logarithms = self.logarithms(table, &free);
-            table.remembered.insert(free.clone(), logarithms);
+            table.cache.insert(free.clone(), logarithms);
         }
-        let cpu_milli = step as f64 * self.step_milli(table.climate);
-        table.remembered[&free][step] * table.climate.temperature_milli + cpu_milli + idle_milli
+        let cpu_milli = step as f64 * self.step_milli(table.params);
+        table.cache[&free][step] * table.params.temperature_milli + cpu_milli + idle_milli
     }
 
     fn logarithms(&self, table: &Table, free: &[(KindId, u8)]) -> Vec<f64> {
@@ -416,21 +420,21 @@ impl Frame {
                 && self.kinds.first().is_some_and(|first| first.kind == *kind)
         };
         let whole = free.iter().filter(|device| is_whole(device)).count();
-        let whole = whole.min(self.alike);
+        let whole = whole.min(self.primary_count);
         let mut sums = table.whole[whole].clone();
         for (kind, parts) in free.iter().filter(|device| !is_whole(device)) {
-            if let Some(position) = self.kinds.iter().position(|frame| frame.kind == *kind) {
+            if let Some(position) = self.kinds.iter().position(|grid| grid.kind == *kind) {
                 let device = &table.partial[position][usize::from(*parts)];
-                sums = joined(&sums, device, table.decay);
+                sums = convolve(&sums, device, table.decay);
             }
         }
         sums.iter()
-            .map(|sum| sum.max(SMALLEST_SUM).ln() + table.offset[whole])
+            .map(|sum| sum.max(MIN_SUM).ln() + table.offset[whole])
             .collect()
     }
 }
 
-impl KindFrame {
+impl KindGrid {
     fn cell_weights(&self, weights: &[f64], decay: f64) -> Vec<f64> {
         let mut sums = vec![0.0; self.cells.len()];
         for (cell, weight) in self.cell_of.iter().zip(weights) {
@@ -448,7 +452,7 @@ impl KindFrame {
 impl Table {
     fn push(&mut self, mut sums: Vec<f64>, offset: f64) {
         let last = sums.last().copied().unwrap_or(1.0);
-        let last = last.clamp(SMALLEST_SUM, f64::MAX);
+        let last = last.clamp(MIN_SUM, f64::MAX);
         for sum in &mut sums {
             *sum /= last;
         }
@@ -463,7 +467,7 @@ impl Table {
 }
 
 /// The sums for two lots of devices that share the CPU.
-fn joined(left: &[f64], right: &[f64], decay: f64) -> Vec<f64> {
+fn convolve(left: &[f64], right: &[f64], decay: f64) -> Vec<f64> {
     let mut sums = vec![0.0_f64; left.len()];
     for (size, step) in differences(right, decay).into_iter().enumerate() {
         if step > 0.0 {
@@ -507,22 +511,22 @@ fn series(size: usize, weight: f64, length: usize, flow: impl Fn(usize) -> f64) 
 
 /// One shape with how much of it comes and what it is worth to the node that takes it.
 #[derive(Debug, Clone)]
-pub(super) struct Offer {
+pub(super) struct PricedShape {
     pub shape: Shape,
     /// How many come until as much was asked for as the cluster has.
-    pub(super) comes: f64,
+    pub(super) demand: f64,
     /// Its part of all that come.
-    pub(crate) part: f64,
+    pub(crate) frequency: f64,
     /// What it is worth at most: the thousandths of devices that it fills.
-    pub(super) most_milli: f64,
+    pub(super) max_milli: f64,
     /// What it is worth.
     pub(super) price_milli: f64,
 }
 
-impl Offer {
+impl PricedShape {
     pub(super) fn weight(&self, temperature_milli: f64) -> f64 {
         let net_milli = self.price_milli - self.shape_milli_on_grid();
-        (net_milli / temperature_milli).exp() * self.part
+        (net_milli / temperature_milli).exp() * self.frequency
     }
 
     /// Thousandths as the tables count them.

@@ -4,7 +4,7 @@ use super::inventory::{FreeNode, Inventory};
 use super::mix::Mix;
 use super::shape::Shape;
 use coordinator_core::nodes::{Node, NodeCondition};
-use coordinator_core::placement::MemberPlacement;
+use coordinator_core::placement::RankPlacement;
 use coordinator_fixtures::{describe, device, node_name, pool_name};
 use platform_spec::WHOLE_DEVICE_MILLI;
 use proptest::prelude::*;
@@ -44,24 +44,24 @@ fn inventory(nodes: &[Node]) -> Inventory {
     Inventory::of_nodes(&pool_name("default"), nodes)
 }
 
-fn learnt(nodes: &[Node], mix: &[(Shape, u64)]) -> Inventory {
+fn inventory_with_mix(nodes: &[Node], mix: &[(Shape, u64)]) -> Inventory {
     let mut inventory = inventory(nodes);
-    let mut learnt = Mix::new();
+    let mut observed = Mix::new();
     for (shape, count) in mix {
-        learnt.observe(shape, *count);
+        observed.observe(shape, *count);
     }
-    inventory.learn(&learnt);
+    inventory.learn(&observed);
     inventory
 }
 
 /// Where one member went.
 fn placed(inventory: &mut Inventory, shape: &Shape) -> Option<(String, Vec<String>)> {
-    let member = inventory.take(shape, 1)?.remove(0);
-    let devices = member.devices.iter().map(ToString::to_string).collect();
-    Some((member.node.to_string(), devices))
+    let rank = inventory.take(shape, 1)?.remove(0);
+    let devices = rank.devices.iter().map(ToString::to_string).collect();
+    Some((rank.node.to_string(), devices))
 }
 
-fn frees(inventory: &Inventory, nodes: &[Node]) -> Vec<Option<FreeNode>> {
+fn free_capacity(inventory: &Inventory, nodes: &[Node]) -> Vec<Option<FreeNode>> {
     nodes
         .iter()
         .map(|node| inventory.free_on(&node.description.name))
@@ -85,7 +85,7 @@ fn could_host(node: &Node, free: &FreeNode, shape: &Shape) -> bool {
 }
 
 #[test]
-fn without_a_mix_the_fullest_device_of_the_fullest_node_is_taken() {
+fn uses_best_fit_without_workload_mix() {
     let nodes = [
         node("node-1", "2xA100-80G", 64_000),
         node("node-2", "2xA100-80G", 64_000),
@@ -104,42 +104,39 @@ fn without_a_mix_the_fullest_device_of_the_fullest_node_is_taken() {
 }
 
 #[test]
-fn a_node_that_names_its_rack_for_the_first_time_stands_in_it_from_then_on() {
+fn refresh_picks_up_new_rack_label() {
     let mut nodes = ["node-1", "node-2", "node-3"].map(|name| node(name, "A100-80G", 64_000));
     let mut inventory = inventory(&nodes);
     for at in [0, 2] {
         Arc::make_mut(&mut nodes[at].description).rack = Some("r1".to_owned());
         inventory.refresh_node(&nodes[at]);
     }
-    let members = inventory.take(whole(1, 0), 2).expect("room");
-    let on: Vec<String> = members
-        .iter()
-        .map(|member| member.node.to_string())
-        .collect();
+    let ranks = inventory.take(whole(1, 0), 2).expect("room");
+    let on: Vec<String> = ranks.iter().map(|rank| rank.node.to_string()).collect();
     assert_eq!(on, ["node-1", "node-3"]);
 }
 
 #[test]
-fn demand_without_devices_goes_where_cpu_is_plentiful_once_the_mix_is_known() {
+fn cpu_only_request_prefers_spare_cpu_with_known_mix() {
     // Both nodes have two GPUs; only one has more CPU than the mix's GPU demand can use.
     let nodes = [
         node("node-1", "2xA100-80G", 24_000),
         node("node-2", "2xA100-80G", 96_000),
     ];
-    let bare = whole(0, 12_000);
-    let mix = [(whole(1, 12_000), 10), (bare.clone(), 5)];
-    let (on, _) = placed(&mut learnt(&nodes, &mix), &bare).expect("room");
+    let cpu_only = whole(0, 12_000);
+    let mix = [(whole(1, 12_000), 10), (cpu_only.clone(), 5)];
+    let (on, _) = placed(&mut inventory_with_mix(&nodes, &mix), &cpu_only).expect("room");
     assert_eq!(on, "node-2");
-    let (on, _) = placed(&mut inventory(&nodes), &bare).expect("room");
+    let (on, _) = placed(&mut inventory(&nodes), &cpu_only).expect("room");
     assert_eq!(on, "node-1", "tight packing knows no better");
 }
 
 #[test]
-fn a_share_goes_to_the_device_whose_remainder_the_mix_can_fill() {
+fn fractional_request_leaves_remainder_that_mix_can_fill() {
     // Of 700 and 600 free, 300 leaves 400 or 300: the mix has 300s and nothing of 400 or 100.
     let nodes = [node("node-1", "2xA100-80G", 64_000)];
-    let mut inventory = learnt(&nodes, &[(share_of(300, 1_000), 10)]);
-    let devices = |ids: &[u32]| MemberPlacement {
+    let mut inventory = inventory_with_mix(&nodes, &[(share_of(300, 1_000), 10)]);
+    let devices = |ids: &[u32]| RankPlacement {
         node: node_name("node-1"),
         devices: ids.iter().map(|id| device("node-1", *id)).collect(),
     };
@@ -158,7 +155,7 @@ fn a_share_goes_to_the_device_whose_remainder_the_mix_can_fill() {
 }
 
 #[test]
-fn a_model_that_constrained_demand_needs_is_left_to_it() {
+fn unconstrained_request_avoids_scarce_device_model() {
     let nodes = [
         node("node-1", "2xT4-16G", 64_000),
         node("node-2", "2xA100-80G", 64_000),
@@ -166,7 +163,7 @@ fn a_model_that_constrained_demand_needs_is_left_to_it() {
     let mut bound = whole(1, 1_000);
     bound.gpu_models = vec!["T4-16G".to_owned()];
     let free = whole(1, 1_000);
-    let mut inventory = learnt(&nodes, &[(bound.clone(), 50), (free.clone(), 50)]);
+    let mut inventory = inventory_with_mix(&nodes, &[(bound.clone(), 50), (free.clone(), 50)]);
     for _ in 0..2 {
         let (on, _) = placed(&mut inventory, &free).expect("room");
         assert_eq!(on, "node-2");
@@ -176,57 +173,57 @@ fn a_model_that_constrained_demand_needs_is_left_to_it() {
 }
 
 #[test]
-fn a_gang_takes_distinct_nodes_or_nothing() {
+fn gang_allocation_is_atomic_and_uses_distinct_nodes() {
     let nodes: Vec<Node> = (0..4)
         .map(|number| node(&format!("node-{number}"), "2xA100-80G", 64_000))
         .collect();
     let mut inventory = inventory(&nodes);
-    let before = frees(&inventory, &nodes);
+    let before = free_capacity(&inventory, &nodes);
     assert_eq!(inventory.take(whole(1, 0), 5), None);
-    assert_eq!(frees(&inventory, &nodes), before);
-    let members = inventory.take(whole(1, 0), 4).expect("four nodes");
-    let names: BTreeSet<_> = members.iter().map(|member| member.node.clone()).collect();
+    assert_eq!(free_capacity(&inventory, &nodes), before);
+    let ranks = inventory.take(whole(1, 0), 4).expect("four nodes");
+    let names: BTreeSet<_> = ranks.iter().map(|rank| rank.node.clone()).collect();
     assert_eq!(names.len(), 4);
     assert_eq!(inventory.take(whole(2, 0), 1), None);
-    inventory.give_back(whole(1, 0), &members);
-    assert_eq!(frees(&inventory, &nodes), before);
+    inventory.deallocate(whole(1, 0), &ranks);
+    assert_eq!(free_capacity(&inventory, &nodes), before);
     assert_eq!(inventory.take(whole(1, 0), 0), Some(Vec::new()));
 }
 
 #[test]
-fn the_inventory_follows_nodes_that_come_change_and_leave() {
+fn inventory_tracks_added_changed_and_removed_nodes() {
     let mut known = node("node-1", "A100-80G", 64_000);
     let mut inventory = inventory(std::slice::from_ref(&known));
-    let ask = whole(1, 0);
-    assert!(inventory.choose(&ask, 1).is_some());
+    let request = whole(1, 0);
+    assert!(inventory.choose(&request, 1).is_some());
     known.condition = NodeCondition::Cordoned {
         reason: "x".to_owned(),
     };
     inventory.refresh_node(&known);
-    assert_eq!(inventory.choose(&ask, 1), None);
+    assert_eq!(inventory.choose(&request, 1), None);
     assert_eq!(inventory.free_on(&node_name("node-1")), None);
     known.condition = NodeCondition::Ready;
     known.devices[0].share_milli = 1;
     inventory.refresh_node(&known);
-    assert_eq!(inventory.choose(&ask, 1), None);
+    assert_eq!(inventory.choose(&request, 1), None);
     inventory.refresh_node(&node("node-2", "A100-80G", 64_000));
-    let members = inventory.take(&ask, 1).expect("room on the new node");
-    assert_eq!(members[0].node, node_name("node-2"));
+    let ranks = inventory.take(&request, 1).expect("room on the new node");
+    assert_eq!(ranks[0].node, node_name("node-2"));
     inventory.remove_node(&node_name("node-2"));
-    inventory.give_back(&ask, &members);
+    inventory.deallocate(&request, &ranks);
     assert_eq!(
-        inventory.choose(&ask, 1),
+        inventory.choose(&request, 1),
         None,
         "a node that left holds nothing"
     );
     let mut elsewhere = node("node-3", "A100-80G", 64_000);
     Arc::make_mut(&mut elsewhere.description).pool = pool_name("gold");
     inventory.refresh_node(&elsewhere);
-    assert_eq!(inventory.choose(&ask, 1), None);
+    assert_eq!(inventory.choose(&request, 1), None);
 }
 
 #[test]
-fn nodes_that_join_in_any_order_are_chosen_as_if_they_had_been_there_from_the_start() {
+fn placement_is_independent_of_node_join_order() {
     // Each comes just before the last, so that places between two run out again and again.
     let mut names: Vec<String> = (0..100).map(|number| format!("node-{number:03}")).collect();
     names.rotate_left(1);
@@ -235,16 +232,16 @@ fn nodes_that_join_in_any_order_are_chosen_as_if_they_had_been_there_from_the_st
         .iter()
         .map(|name| node(name, "2xA100-80G", 8_000))
         .collect();
-    let mut kept = inventory(&all[..1]);
+    let mut reused = inventory(&all[..1]);
     for joining in &all[1..] {
-        kept.refresh_node(joining);
-        kept.check();
+        reused.refresh_node(joining);
+        reused.check();
     }
     let mut sorted = all.clone();
     sorted.sort_by(|one, other| one.description.name.cmp(&other.description.name));
     let mut fresh = inventory(&sorted);
-    for room in [&mut kept, &mut fresh] {
-        room.begin_trial();
+    for target in [&mut reused, &mut fresh] {
+        target.begin_dry_run();
     }
     for number in 0..300 {
         let shape = match number % 3 {
@@ -253,47 +250,47 @@ fn nodes_that_join_in_any_order_are_chosen_as_if_they_had_been_there_from_the_st
             _ => share_of(700, 50),
         };
         assert_eq!(
-            kept.take(&shape, 1),
+            reused.take(&shape, 1),
             fresh.take(&shape, 1),
             "decision {number}"
         );
     }
-    for name in kept.end_trial() {
+    for name in reused.end_dry_run() {
         let untouched = all.iter().find(|node| node.description.name == name);
-        kept.refresh_node(untouched.expect("a node that joined"));
+        reused.refresh_node(untouched.expect("a node that joined"));
     }
-    kept.begin_trial();
+    reused.begin_dry_run();
     let mut fresh = inventory(&sorted);
     assert_eq!(
-        kept.take(whole(2, 0), 3),
+        reused.take(whole(2, 0), 3),
         fresh.take(whole(2, 0), 3),
         "as before the trial"
     );
 }
 
 #[test]
-fn a_node_that_holds_more_than_it_has_takes_nothing_until_it_is_freed() {
+fn overcommitted_node_accepts_nothing_until_freed() {
     let mut over = node("node-1", "A100-80G", 64_000);
     over.cpu_reserved_milli = 70_000;
     over.devices[0].share_milli = 1_500;
     let mut inventory = inventory(&[over]);
     assert_eq!(inventory.choose(whole(0, 0), 1), None);
     assert_eq!(inventory.choose(share_of(1, 0), 1), None);
-    let held = [MemberPlacement {
+    let held = [RankPlacement {
         node: node_name("node-1"),
         devices: vec![device("node-1", 0)],
     }];
     let mut freed = share_of(1_000, 10_000);
     freed.gpu_memory_mib = Some(0);
-    inventory.give_back(&freed, &held);
+    inventory.deallocate(&freed, &held);
     assert!(inventory.choose(share_of(500, 4_000), 1).is_some());
     assert_eq!(inventory.choose(share_of(501, 4_000), 1), None);
 }
 
 #[test]
-fn absurd_demands_are_refused_and_break_nothing() {
+fn rejects_huge_requests_without_overflow() {
     let nodes = [node("node-1", "2xA100-80G", 64_000)];
-    let absurd = Shape {
+    let huge = Shape {
         devices: u32::MAX,
         share_milli: u32::MAX,
         cpu_milli: u64::MAX,
@@ -301,8 +298,8 @@ fn absurd_demands_are_refused_and_break_nothing() {
         gpu_memory_mib: Some(u64::MAX),
         ..whole(1, 0)
     };
-    let mut inventory = learnt(&nodes, &[(absurd.clone(), u64::MAX), (whole(1, 1), 1)]);
-    assert_eq!(inventory.take(&absurd, usize::MAX), None);
+    let mut inventory = inventory_with_mix(&nodes, &[(huge.clone(), u64::MAX), (whole(1, 1), 1)]);
+    assert_eq!(inventory.take(&huge, usize::MAX), None);
     assert!(inventory.take(whole(2, 1), 1).is_some());
 }
 
@@ -349,7 +346,7 @@ fn any_nodes() -> impl Strategy<Value = Vec<Node>> {
 }
 
 #[test]
-fn a_mix_whose_worth_is_beyond_all_numbers_still_fills_what_there_is() {
+fn places_requests_when_mix_values_overflow() {
     let nodes = [node("node-0", "1xT4-16G,2xA100-80G", 64_000)];
     let whole = |devices: u32, cpu_milli: u64, memory_mib: u64| Shape {
         devices,
@@ -370,7 +367,7 @@ fn a_mix_whose_worth_is_beyond_all_numbers_still_fills_what_there_is() {
         (tiny.clone(), 1),
         (whole(1, 0, 53_249), 1),
     ];
-    let mut inventory = learnt(&nodes, &mix);
+    let mut inventory = inventory_with_mix(&nodes, &mix);
     assert!(inventory.take(whole(1, 0, 53_249), 1).is_some());
     assert!(inventory.take(&tiny, 1).is_some());
     assert!(inventory.take(whole(2, 11_101, 0), 1).is_some());
@@ -381,23 +378,23 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn nothing_is_exceeded_nothing_that_fits_is_refused_and_all_comes_back(
+    fn placement_is_complete_reversible_and_never_overcommits(
         nodes in any_nodes(),
-        asked in prop::collection::vec((any_shape(), 1_usize..4, any::<bool>()), 1..60),
-        knows_the_mix in any::<bool>(),
+        requested in prop::collection::vec((any_shape(), 1_usize..4, any::<bool>()), 1..60),
+        has_mix in any::<bool>(),
     ) {
         let mut inventory = inventory(&nodes);
-        if knows_the_mix {
+        if has_mix {
             let mut mix = Mix::new();
-            for (shape, members, _) in &asked {
-                mix.observe(shape, *members as u64);
+            for (shape, ranks, _) in &requested {
+                mix.observe(shape, *ranks as u64);
             }
             inventory.learn(&mix);
         }
-        let empty = frees(&inventory, &nodes);
-        let mut held: Vec<(Shape, Vec<MemberPlacement>)> = Vec::new();
-        for (shape, members, gives_back) in &asked {
-            let before = frees(&inventory, &nodes);
+        let empty = free_capacity(&inventory, &nodes);
+        let mut held: Vec<(Shape, Vec<RankPlacement>)> = Vec::new();
+        for (shape, ranks, releases) in &requested {
+            let before = free_capacity(&inventory, &nodes);
             let hosts = nodes
                 .iter()
                 .zip(&before)
@@ -405,34 +402,34 @@ proptest! {
                     free.as_ref().is_some_and(|free| could_host(node, free, shape))
                 })
                 .count();
-            let chosen = inventory.choose(shape, *members);
-            let taken = inventory.take(shape, *members);
+            let chosen = inventory.choose(shape, *ranks);
+            let taken = inventory.take(shape, *ranks);
             prop_assert_eq!(&chosen, &taken, "looking and taking agree");
-            prop_assert_eq!(taken.is_some(), hosts >= *members, "{} hosts for {:?}", hosts, shape);
+            prop_assert_eq!(taken.is_some(), hosts >= *ranks, "{} hosts for {:?}", hosts, shape);
             if let Some(taken) = taken {
-                let on: BTreeSet<_> = taken.iter().map(|member| &member.node).collect();
-                prop_assert_eq!(on.len(), *members);
-                for member in &taken {
-                    let given: BTreeSet<_> = member.devices.iter().collect();
+                let on: BTreeSet<_> = taken.iter().map(|rank| &rank.node).collect();
+                prop_assert_eq!(on.len(), *ranks);
+                for rank in &taken {
+                    let given: BTreeSet<_> = rank.devices.iter().collect();
                     prop_assert_eq!(given.len(), shape.devices as usize);
                 }
                 held.push((shape.clone(), taken));
             } else {
-                prop_assert_eq!(&before, &frees(&inventory, &nodes));
+                prop_assert_eq!(&before, &free_capacity(&inventory, &nodes));
             }
-            for free in frees(&inventory, &nodes).into_iter().flatten() {
+            for free in free_capacity(&inventory, &nodes).into_iter().flatten() {
                 prop_assert!(free.cpu_milli >= 0 && free.memory_mib >= 0);
                 prop_assert!(free.devices.iter().all(|(share, memory)| *share >= 0 && *memory >= 0));
             }
             inventory.check();
-            if *gives_back && let Some((shape, members)) = held.pop() {
-                inventory.give_back(&shape, &members);
+            if *releases && let Some((shape, ranks)) = held.pop() {
+                inventory.deallocate(&shape, &ranks);
             }
         }
-        for (shape, members) in held {
-            inventory.give_back(&shape, &members);
+        for (shape, ranks) in held {
+            inventory.deallocate(&shape, &ranks);
         }
-        prop_assert_eq!(frees(&inventory, &nodes), empty);
+        prop_assert_eq!(free_capacity(&inventory, &nodes), empty);
         inventory.check();
     }
 }

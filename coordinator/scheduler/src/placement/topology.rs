@@ -7,7 +7,7 @@
 //!
 //! Deliberately lacks bandwidths: which level two devices share decides, not how fast a level is.
 
-use super::class::{FreeDevice, Place};
+use super::class::{FreeDevice, Location};
 use coordinator_admission::NodeDescription;
 use coordinator_core::runs::Run;
 use platform_spec::{NodeName, WHOLE_DEVICE_MILLI};
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gang<'a> {
     /// How many, each on a node of its own.
-    pub members: usize,
+    pub ranks: usize,
     /// To as many racks as there are, instead of to as few.
     pub spread: bool,
     /// Nodes that hold its image or its files already: taken before others that are as good. Looked
@@ -32,7 +32,7 @@ impl<'a> Gang<'a> {
     /// The members of a run.
     pub fn of(run: &Run, near: &'a [NodeName]) -> Self {
         Self {
-            members: run.spec.nodes as usize,
+            ranks: run.spec.nodes as usize,
             spread: run.spec.spread,
             near,
             apart_from: &[],
@@ -41,9 +41,9 @@ impl<'a> Gang<'a> {
 }
 
 impl From<usize> for Gang<'static> {
-    fn from(members: usize) -> Self {
+    fn from(ranks: usize) -> Self {
         Self {
-            members,
+            ranks,
             spread: false,
             near: &[],
             apart_from: &[],
@@ -53,39 +53,39 @@ impl From<usize> for Gang<'static> {
 
 /// How many things beyond one the devices of a shape would have to be spread over at the fastest level
 /// that is known. 0 where nothing is known.
-pub(super) fn islands_beyond_one(
-    free: &[(FreeDevice, Place)],
+pub(super) fn extra_islands(
+    free: &[(FreeDevice, Location)],
     fits: impl Fn(&FreeDevice) -> bool,
     wanted: usize,
 ) -> u8 {
-    let Some(level) = fastest_known(free.iter().map(|(_, place)| place)) else {
+    let Some(level) = fastest_known(free.iter().map(|(_, location)| location)) else {
         return 0;
     };
-    let mut room: BTreeMap<Option<u8>, usize> = BTreeMap::new();
-    for (device, place) in free {
+    let mut capacity: BTreeMap<Option<u8>, usize> = BTreeMap::new();
+    for (device, location) in free {
         if fits(device) {
-            *room.entry(place[level]).or_default() += 1;
+            *capacity.entry(location[level]).or_default() += 1;
         }
     }
-    let mut rooms: Vec<usize> = room.into_values().collect();
-    rooms.sort_unstable_by(|a, b| b.cmp(a));
+    let mut capacities: Vec<usize> = capacity.into_values().collect();
+    capacities.sort_unstable_by(|a, b| b.cmp(a));
     let (mut covered, mut islands) = (0, 0_u8);
-    for room in rooms {
+    for capacity in capacities {
         if covered >= wanted {
             break;
         }
-        covered += room;
+        covered += capacity;
         islands = islands.saturating_add(1);
     }
     islands.saturating_sub(1)
 }
 
-fn fastest_known<'a>(mut places: impl Iterator<Item = &'a Place> + Clone) -> Option<usize> {
-    (0..3).find(|level| places.any(|place| place[*level].is_some()))
+fn fastest_known<'a>(mut locations: impl Iterator<Item = &'a Location> + Clone) -> Option<usize> {
+    (0..3).find(|level| locations.any(|location| location[*level].is_some()))
 }
 
 /// Renumbers what devices share by first appearance in the node's order.
-pub(super) fn places(description: &NodeDescription) -> Vec<Place> {
+pub(super) fn locations(description: &NodeDescription) -> Vec<Location> {
     let mut numbers: [BTreeMap<u32, u8>; 3] = Default::default();
     description
         .devices
@@ -101,21 +101,21 @@ pub(super) fn places(description: &NodeDescription) -> Vec<Place> {
 }
 
 /// Positions of devices in these states that belong together best; of equal ones the first on the node.
-fn closest(devices: &[FreeDevice], places: &[Place], states: &[FreeDevice]) -> Vec<usize> {
+fn closest(devices: &[FreeDevice], locations: &[Location], states: &[FreeDevice]) -> Vec<usize> {
     let all: Vec<usize> = (0..devices.len()).collect();
-    let Some(first_level) = fastest_known(places.iter()) else {
+    let Some(first_level) = fastest_known(locations.iter()) else {
         return find(devices, &all, states);
     };
     for level in first_level..3 {
         let mut groups: BTreeMap<u8, Vec<usize>> = BTreeMap::new();
-        for (position, place) in places.iter().enumerate() {
-            if let Some(shared) = place[level] {
+        for (position, location) in locations.iter().enumerate() {
+            if let Some(shared) = location[level] {
                 groups.entry(shared).or_default().push(position);
             }
         }
         let best = groups
             .values()
-            .map(|group| (whole(devices, group), find(devices, group, states)))
+            .map(|group| (count_unused(devices, group), find(devices, group, states)))
             .filter(|(_, found)| found.len() == states.len())
             .min_by_key(|(free, found)| (*free, found.first().copied()));
         if let Some((_, found)) = best {
@@ -124,8 +124,11 @@ fn closest(devices: &[FreeDevice], places: &[Place], states: &[FreeDevice]) -> V
     }
     // Nothing holds them all: the largest parts first, so that they stand on as few as can be.
     let mut groups: BTreeMap<Option<u8>, Vec<usize>> = BTreeMap::new();
-    for (position, place) in places.iter().enumerate() {
-        groups.entry(place[first_level]).or_default().push(position);
+    for (position, location) in locations.iter().enumerate() {
+        groups
+            .entry(location[first_level])
+            .or_default()
+            .push(position);
     }
     let mut groups: Vec<Vec<usize>> = groups.into_values().collect();
     groups.sort_by_key(|group| std::cmp::Reverse(find(devices, group, states).len()));
@@ -136,51 +139,51 @@ fn closest(devices: &[FreeDevice], places: &[Place], states: &[FreeDevice]) -> V
 /// of several models the tightest packing may be one of each.
 pub(super) fn on_fewest_islands(
     devices: &[FreeDevice],
-    places: &[Place],
+    locations: &[Location],
     states: &[FreeDevice],
     fits: impl Fn(&FreeDevice) -> bool,
 ) -> Vec<usize> {
-    let found = closest(devices, places, states);
-    if islands(places, &found) <= 1 {
+    let found = closest(devices, locations, states);
+    if islands(locations, &found) <= 1 {
         return found;
     }
-    on_one_island(devices, places, fits, found.len()).unwrap_or(found)
+    on_one_island(devices, locations, fits, found.len()).unwrap_or(found)
 }
 
 /// Positions of so many devices that fit, all on one thing at the fastest level that is known: of several the
 /// one with the least left over. `None`: nothing has room for them all.
 fn on_one_island(
     devices: &[FreeDevice],
-    places: &[Place],
+    locations: &[Location],
     fits: impl Fn(&FreeDevice) -> bool,
     wanted: usize,
 ) -> Option<Vec<usize>> {
-    let level = fastest_known(places.iter())?;
+    let level = fastest_known(locations.iter())?;
     let mut groups: BTreeMap<u8, Vec<usize>> = BTreeMap::new();
-    for (position, place) in places.iter().enumerate() {
-        if let (Some(shared), true) = (place[level], fits(&devices[position])) {
+    for (position, location) in locations.iter().enumerate() {
+        if let (Some(shared), true) = (location[level], fits(&devices[position])) {
             groups.entry(shared).or_default().push(position);
         }
     }
     let holds_all = groups.into_values().filter(|group| group.len() >= wanted);
-    let mut least = holds_all.min_by_key(Vec::len)?;
-    least.truncate(wanted);
-    Some(least)
+    let mut smallest = holds_all.min_by_key(Vec::len)?;
+    smallest.truncate(wanted);
+    Some(smallest)
 }
 
 /// Over how many things at the fastest level that is known these devices lie.
-fn islands(places: &[Place], devices: &[usize]) -> usize {
-    let Some(level) = fastest_known(places.iter()) else {
+fn islands(locations: &[Location], devices: &[usize]) -> usize {
+    let Some(level) = fastest_known(locations.iter()) else {
         return 1;
     };
-    let distinct: BTreeSet<Option<u8>> = devices.iter().map(|at| places[*at][level]).collect();
+    let distinct: BTreeSet<Option<u8>> = devices.iter().map(|at| locations[*at][level]).collect();
     distinct.len()
 }
 
 /// Devices of a group that nobody holds any part of.
-fn whole(devices: &[FreeDevice], group: &[usize]) -> usize {
-    let is_whole = |at: &&usize| devices[**at].share_milli == WHOLE_DEVICE_MILLI as i32;
-    group.iter().filter(is_whole).count()
+fn count_unused(devices: &[FreeDevice], group: &[usize]) -> usize {
+    let is_unused = |at: &&usize| devices[**at].share_milli == WHOLE_DEVICE_MILLI as i32;
+    group.iter().filter(is_unused).count()
 }
 
 /// One position for each state, the first of `among` that is in it.
@@ -199,7 +202,7 @@ fn find(devices: &[FreeDevice], among: &[usize], states: &[FreeDevice]) -> Vec<u
 /// if there are as many.
 pub(super) fn across_racks<T: Copy>(
     candidates: &[(Option<u32>, T)],
-    members: usize,
+    ranks: usize,
     spread: bool,
 ) -> Vec<T> {
     let mut racks: BTreeMap<Option<u32>, Vec<T>> = BTreeMap::new();
@@ -213,17 +216,17 @@ pub(super) fn across_racks<T: Copy>(
         in_rack.push(*candidate);
     }
     let mut racks: Vec<Vec<T>> = order.iter().filter_map(|rack| racks.remove(rack)).collect();
-    let mut chosen = Vec::with_capacity(members);
+    let mut chosen = Vec::with_capacity(ranks);
     if spread {
         let longest = racks.iter().map(Vec::len).max().unwrap_or(0);
-        for turn in 0..longest {
-            chosen.extend(racks.iter().filter_map(|rack| rack.get(turn)).copied());
+        for round in 0..longest {
+            chosen.extend(racks.iter().filter_map(|rack| rack.get(round)).copied());
         }
-        chosen.truncate(members);
+        chosen.truncate(ranks);
         return chosen;
     }
-    while chosen.len() < members && !racks.is_empty() {
-        let missing = members - chosen.len();
+    while chosen.len() < ranks && !racks.is_empty() {
+        let missing = ranks - chosen.len();
         // The smallest that holds all that is missing, else the largest: the fewest racks, and large
         // ones kept for large gangs. Sorting is stable, so of equal ones the better stands first.
         let fits = (0..racks.len())
@@ -239,7 +242,7 @@ pub(super) fn across_racks<T: Copy>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coordinator_admission::DeviceWiring;
+    use coordinator_admission::DeviceTopology;
     use coordinator_fixtures::describe;
 
     fn free(share_milli: i32) -> FreeDevice {
@@ -250,21 +253,21 @@ mod tests {
         }
     }
 
-    fn wired(levels: &[[u32; 3]]) -> Vec<Place> {
+    fn with_topology(levels: &[[u32; 3]]) -> Vec<Location> {
         let mut node = describe("node-1", "default", &format!("{}xA100-80G", levels.len()));
         for (device, [island, switch, numa]) in node.devices.iter_mut().zip(levels) {
-            device.wiring = DeviceWiring {
+            device.wiring = DeviceTopology {
                 nvlink_island: Some(*island),
                 pcie_switch: Some(*switch),
                 numa_node: Some(*numa),
             };
         }
-        places(&node)
+        locations(&node)
     }
 
     /// Two islands of four, each of two switches of two, at one NUMA node each.
-    fn eight() -> Vec<Place> {
-        wired(&[
+    fn two_islands() -> Vec<Location> {
+        with_topology(&[
             [7, 70, 1],
             [7, 70, 1],
             [7, 71, 1],
@@ -277,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_that_are_taken_together_are_the_closest_with_the_least_left_over() {
+    fn picks_closest_devices_from_best_fitting_island() {
         // Free shares of the eight devices, how many whole ones are taken, and which.
         type Row = ([i32; 8], usize, &'static [usize], &'static str);
         let table: &[Row] = &[
@@ -307,17 +310,17 @@ mod tests {
                 "no island has room: most of one and the rest of another",
             ),
         ];
-        for (shares, wanted, expected, why) in table {
+        for (shares, wanted, expected, case) in table {
             let devices: Vec<FreeDevice> = shares.iter().map(|share| free(*share)).collect();
-            let found = closest(&devices, &eight(), &vec![free(1000); *wanted]);
-            assert_eq!(found, *expected, "{why}");
+            let found = closest(&devices, &two_islands(), &vec![free(1000); *wanted]);
+            assert_eq!(found, *expected, "{case}");
         }
     }
 
     #[test]
-    fn without_an_island_that_has_room_one_numa_node_is_better_than_two() {
+    fn falls_back_to_one_numa_node_when_no_island_fits() {
         // Islands of two, two of them at each NUMA node.
-        let places = wired(&[
+        let locations = with_topology(&[
             [1, 1, 1],
             [1, 1, 1],
             [2, 2, 2],
@@ -326,20 +329,20 @@ mod tests {
             [3, 3, 2],
         ]);
         let devices = vec![free(1000); 6];
-        assert_eq!(closest(&devices, &places, &[free(1000); 3]), [2, 3, 4]);
+        assert_eq!(closest(&devices, &locations, &[free(1000); 3]), [2, 3, 4]);
     }
 
     #[test]
-    fn where_no_wiring_is_known_the_first_devices_are_taken() {
+    fn picks_first_devices_when_topology_is_unknown() {
         let devices = [free(0), free(1000), free(1000)];
-        let places = places(&describe("node-1", "default", "3xA100-80G"));
-        assert_eq!(closest(&devices, &places, &[free(1000)]), [1]);
-        let states: Vec<_> = devices.into_iter().zip(places).collect();
-        assert_eq!(islands_beyond_one(&states, |_| true, 3), 0);
+        let locations = locations(&describe("node-1", "default", "3xA100-80G"));
+        assert_eq!(closest(&devices, &locations, &[free(1000)]), [1]);
+        let states: Vec<_> = devices.into_iter().zip(locations).collect();
+        assert_eq!(extra_islands(&states, |_| true, 3), 0);
     }
 
     #[test]
-    fn islands_beyond_one_are_counted_over_what_is_free() {
+    fn extra_islands_counts_only_free_devices() {
         let table = [
             ([1000; 8], 4, 0),
             ([1000; 8], 5, 1),
@@ -347,14 +350,14 @@ mod tests {
             ([0, 0, 1000, 1000, 0, 0, 1000, 1000], 2, 0),
         ];
         for (shares, wanted, expected) in table {
-            let states: Vec<_> = shares.map(free).into_iter().zip(eight()).collect();
-            let found = islands_beyond_one(&states, |device| device.share_milli == 1000, wanted);
+            let states: Vec<_> = shares.map(free).into_iter().zip(two_islands()).collect();
+            let found = extra_islands(&states, |device| device.share_milli == 1000, wanted);
             assert_eq!(found, expected, "{wanted} of {shares:?}");
         }
     }
 
     #[test]
-    fn a_gang_goes_to_the_fewest_racks_or_where_it_asks_to_the_most() {
+    fn gang_packs_into_fewest_racks_unless_spread() {
         let rack = |text: &str| -> Vec<(Option<u32>, usize)> {
             text.bytes()
                 .enumerate()
@@ -376,9 +379,9 @@ mod tests {
             ("--a", 2, false, &[0, 1], "an unknown rack is one more"),
             ("ab", 3, false, &[0, 1], "no more than there are"),
         ];
-        for (racks, members, spread, expected, why) in table {
-            let found = across_racks(&rack(racks), *members, *spread);
-            assert_eq!(found, *expected, "{why}: {members} of {racks}");
+        for (racks, ranks, spread, expected, case) in table {
+            let found = across_racks(&rack(racks), *ranks, *spread);
+            assert_eq!(found, *expected, "{case}: {ranks} of {racks}");
         }
     }
 }

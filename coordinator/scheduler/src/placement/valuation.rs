@@ -1,7 +1,7 @@
 //! Which devices of a node to take, and the loss of taking them there.
 
 use super::class::{Catalogue, FreeDevice, KindId, NodeState, signed};
-use super::filling::FillingValues;
+use super::filling::MixValues;
 use super::shape::Shape;
 use platform_spec::WHOLE_DEVICE_MILLI;
 
@@ -14,20 +14,20 @@ const LOSS_STEP_MILLI: i64 = 5;
 pub enum Valuation {
     /// Without a mix: the node with the least share left free afterwards, so that large requests find
     /// whole nodes later.
-    Tight,
+    BestFit,
     /// What a known mix would still fill there.
-    Filling(Box<FillingValues>),
+    MixAware(Box<MixValues>),
 }
 
 /// What a shape needs of each kind of device: memory, or `None` when it will never do.
-pub(super) type Needs = [Option<i64>];
+pub(super) type MemoryNeeds = [Option<i64>];
 
 impl Valuation {
     /// What a node in this state is worth.
-    pub(super) fn worth(&mut self, catalogue: &Catalogue, state: &NodeState) -> i64 {
+    pub(super) fn value(&mut self, catalogue: &Catalogue, state: &NodeState) -> i64 {
         match self {
-            Self::Tight => 0,
-            Self::Filling(values) => values.worth_milli(catalogue, state),
+            Self::BestFit => 0,
+            Self::MixAware(values) => values.value_milli(catalogue, state),
         }
     }
 
@@ -37,13 +37,13 @@ impl Valuation {
         &mut self,
         catalogue: &Catalogue,
         shape: &Shape,
-        needs: &Needs,
+        needs: &MemoryNeeds,
         state: &NodeState,
-        worth: i64,
+        value: i64,
     ) -> Option<(i64, Vec<FreeDevice>)> {
         let layout = &catalogue.layouts[state.layout as usize];
-        let cpu_milli = left(state.cpu_milli, shape.cpu_milli)?;
-        let memory_mib = left(state.memory_mib, shape.memory_mib)?;
+        let cpu_milli = remaining(state.cpu_milli, shape.cpu_milli)?;
+        let memory_mib = remaining(state.memory_mib, shape.memory_mib)?;
         if !layout.runtimes.contains(shape.runtime) {
             return None;
         }
@@ -71,7 +71,7 @@ impl Valuation {
             });
         }
         match self {
-            Self::Tight => {
+            Self::BestFit => {
                 fitting.truncate(wanted);
                 let free: i64 = state
                     .devices
@@ -81,15 +81,15 @@ impl Valuation {
                 let taken = i64::try_from(shape.gpu_milli()).unwrap_or(i64::MAX);
                 Some((free.saturating_sub(taken).max(0), fitting))
             }
-            Self::Filling(values) => {
+            Self::MixAware(values) => {
                 let mut after = state.devices.clone();
                 let mut loss_of = |taken: &[FreeDevice]| {
                     after.clone_from(&state.devices);
                     take(&mut after, taken, shape, needs);
                     let rest =
-                        values.worth_of(catalogue, state.layout, cpu_milli, memory_mib, &after);
+                        values.value_of(catalogue, state.layout, cpu_milli, memory_mib, &after);
                     // Demand that no node could fill makes both as large as can be.
-                    worth.saturating_sub(rest)
+                    value.saturating_sub(rest)
                 };
                 let (loss, taken) = if wanted == 1 {
                     fitting.dedup();
@@ -108,26 +108,26 @@ impl Valuation {
 }
 
 /// Whether the device has room for its part of the shape, and for what stays free of it.
-pub(super) fn can_take(device: &FreeDevice, shape: &Shape, needs: &Needs) -> bool {
-    need(needs, device.kind).is_some_and(|need_mib| {
-        let stays_free_mib = signed(shape.gpu_memory_reserve_mib);
+pub(super) fn can_take(device: &FreeDevice, shape: &Shape, needs: &MemoryNeeds) -> bool {
+    required_mib(needs, device.kind).is_some_and(|need_mib| {
+        let reserve_mib = signed(shape.gpu_memory_reserve_mib);
         i64::from(device.share_milli) >= i64::from(shape.share_milli)
-            && device.memory_mib >= need_mib.saturating_add(stays_free_mib)
+            && device.memory_mib >= need_mib.saturating_add(reserve_mib)
     })
 }
 
 /// Memory needed of a device of this kind.
-pub(super) fn need(needs: &Needs, kind: KindId) -> Option<i64> {
+pub(super) fn required_mib(needs: &MemoryNeeds, kind: KindId) -> Option<i64> {
     needs.get(usize::from(kind)).copied().flatten()
 }
 
-fn left(free: i64, asked: u64) -> Option<i64> {
-    let asked = i64::try_from(asked).ok()?;
+fn remaining(free: i64, requested: u64) -> Option<i64> {
+    let requested = i64::try_from(requested).ok()?;
     // A node that holds more than it now has takes nothing more, not even nothing.
-    (free >= asked).then(|| free - asked)
+    (free >= requested).then(|| free - requested)
 }
 
-fn take(devices: &mut [FreeDevice], taken: &[FreeDevice], shape: &Shape, needs: &Needs) {
+fn take(devices: &mut [FreeDevice], taken: &[FreeDevice], shape: &Shape, needs: &MemoryNeeds) {
     let mut done = vec![false; devices.len()];
     for wanted in taken {
         let position = (0..devices.len()).find(|at| !done[*at] && devices[*at] == *wanted);
@@ -135,7 +135,7 @@ fn take(devices: &mut [FreeDevice], taken: &[FreeDevice], shape: &Shape, needs: 
             done[position] = true;
             let device = &mut devices[position];
             device.share_milli -= shape.share_milli as i32;
-            device.memory_mib -= need(needs, device.kind).unwrap_or(0);
+            device.memory_mib -= required_mib(needs, device.kind).unwrap_or(0);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Sums of devices by tenant: what the claims of a plan will hold, and what they take.
 
-use coordinator_admission::quotas::{Meter, tenant_and_above};
+use coordinator_admission::quotas::{QuotaDimension, tenant_and_ancestors};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::TenantName;
@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 /// Thousandths of devices by tenant, those above included: over all models, and of each where that is
 /// counted.
 #[derive(Clone, Default)]
-pub struct Amounts {
+pub struct TenantTotals {
     all: BTreeMap<TenantName, u64>,
-    of_models: BTreeMap<String, BTreeMap<TenantName, u64>>,
+    models: BTreeMap<String, BTreeMap<TenantName, u64>>,
 }
 
-impl Amounts {
-    pub fn on(&self, meter: Meter<'_>, name: &TenantName) -> u64 {
-        let amounts = match meter.model {
+impl TenantTotals {
+    pub fn on(&self, dimension: QuotaDimension<'_>, name: &TenantName) -> u64 {
+        let amounts = match dimension.model {
             None => Some(&self.all),
-            Some(model) => self.of_models.get(model),
+            Some(model) => self.models.get(model),
         };
         amounts
             .and_then(|amounts| amounts.get(name))
@@ -32,43 +32,43 @@ impl Amounts {
         state: &State,
         tenant: &TenantName,
         milli: u64,
-        of_models: impl Iterator<Item = (&'m str, u64)>,
+        models: impl Iterator<Item = (&'m str, u64)>,
     ) {
-        for above in tenant_and_above(state.tenants(), tenant) {
-            *self.all.entry(above.name.clone()).or_default() += milli;
+        for ancestor in tenant_and_ancestors(state.tenants(), tenant) {
+            *self.all.entry(ancestor.name.clone()).or_default() += milli;
         }
-        for (model, milli) in of_models {
-            let amounts = self.of_models.entry(model.to_owned()).or_default();
-            for above in tenant_and_above(state.tenants(), tenant) {
-                *amounts.entry(above.name.clone()).or_default() += milli;
+        for (model, milli) in models {
+            let amounts = self.models.entry(model.to_owned()).or_default();
+            for ancestor in tenant_and_ancestors(state.tenants(), tenant) {
+                *amounts.entry(ancestor.name.clone()).or_default() += milli;
             }
         }
     }
 
     /// Counts what a run holds, or takes that back.
-    pub fn count_victim(&mut self, state: &State, run: &Run, is_given: bool) {
+    pub fn count_victim(&mut self, state: &State, run: &Run, is_added: bool) {
         let is_by_model = run
             .last_pool()
-            .is_some_and(|pool| state.tenants().is_metered_by_model(pool));
-        let mut of_models: BTreeMap<&str, u64> = BTreeMap::new();
+            .is_some_and(|pool| state.tenants().has_model_quotas(pool));
+        let mut models: BTreeMap<&str, u64> = BTreeMap::new();
         if is_by_model {
             for (model, milli) in held(run) {
-                *of_models.entry(model).or_default() += milli;
+                *models.entry(model).or_default() += milli;
             }
         }
-        if is_given {
-            self.add(state, &run.tenant, run.held_milli(), of_models.into_iter());
+        if is_added {
+            self.add(state, &run.tenant, run.held_milli(), models.into_iter());
             return;
         }
         let all = std::iter::once((&mut self.all, run.held_milli()));
         let by_model = self
-            .of_models
+            .models
             .iter_mut()
-            .filter_map(|(model, amounts)| Some((amounts, *of_models.get(model.as_str())?)));
+            .filter_map(|(model, amounts)| Some((amounts, *models.get(model.as_str())?)));
         for (amounts, milli) in all.chain(by_model) {
-            for above in tenant_and_above(state.tenants(), &run.tenant) {
-                if let Some(given) = amounts.get_mut(&above.name) {
-                    *given = given.saturating_sub(milli);
+            for ancestor in tenant_and_ancestors(state.tenants(), &run.tenant) {
+                if let Some(total) = amounts.get_mut(&ancestor.name) {
+                    *total = total.saturating_sub(milli);
                 }
             }
         }
@@ -77,8 +77,8 @@ impl Amounts {
 
 /// Models and thousandths of the devices that a run holds.
 fn held(run: &Run) -> impl Iterator<Item = (&str, u64)> {
-    run.live_members()
-        .flat_map(|member| &member.devices)
+    run.live_ranks()
+        .flat_map(|rank| &rank.devices)
         .map(|grant| (grant.model.as_str(), u64::from(grant.share_milli)))
 }
 

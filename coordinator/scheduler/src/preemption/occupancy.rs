@@ -4,7 +4,7 @@
 //! names the few nodes that are worth an exact look.
 
 use coordinator_core::nodes::Node;
-use coordinator_core::queues::Progression;
+use coordinator_core::queues::LevelSchedule;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RunId, TenantName};
@@ -15,18 +15,18 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Occupancy {
     /// Log index of the state that it shows; absent: nothing was read yet.
     index: Option<u64>,
-    rows: Vec<Row>,
+    rows: Vec<NodeRow>,
     row_of: BTreeMap<NodeName, usize>,
-    number_of: BTreeMap<TenantName, usize>,
+    tenant_index: BTreeMap<TenantName, usize>,
     /// By a tenant's number, the rows on which it has runs that may be stopped.
     rows_of_tenant: Vec<BTreeSet<usize>>,
 }
 
 /// One node.
-pub struct Row {
+pub struct NodeRow {
     pub node: NodeName,
     /// Thousandths of devices that are idle, or held by runs which are stopping.
-    pub loose_milli: u64,
+    pub available_milli: u64,
     pub occupants: Vec<Occupant>,
 }
 
@@ -37,18 +37,18 @@ pub struct Occupant {
     pub tenant: usize,
     pub priority: i32,
     /// Thousandths of devices that it holds on this node.
-    pub here_milli: u64,
+    pub local_milli: u64,
     /// The same on all nodes.
     pub held_milli: u64,
-    pub progression: Progression,
+    pub progression: LevelSchedule,
 }
 
 impl Occupancy {
     /// Reads the nodes that have changed since the last call.
-    pub fn follow(&mut self, state: &State, pool: &PoolName) {
+    pub fn refresh(&mut self, state: &State, pool: &PoolName) {
         let Some(index) = self.index.replace(state.index()) else {
             for node in state.nodes().values() {
-                self.read(state, pool, node);
+                self.load_node(state, pool, node);
             }
             return;
         };
@@ -58,21 +58,21 @@ impl Occupancy {
         for node in state.nodes_changed_after(index) {
             let name = &node.description.name;
             let before = self.row_of.get(name).map(|row| &self.rows[*row].occupants);
-            let spread = |occupant: &&Occupant| occupant.held_milli > occupant.here_milli;
-            gangs.extend(before.into_iter().flatten().filter(spread).map(|o| o.run));
+            let is_gang = |occupant: &&Occupant| occupant.held_milli > occupant.local_milli;
+            gangs.extend(before.into_iter().flatten().filter(is_gang).map(|o| o.run));
             changed.insert(name);
         }
         let gangs = gangs.iter().filter_map(|run| state.runs().get(run));
-        changed.extend(gangs.flat_map(Run::live_members).map(|member| &member.node));
+        changed.extend(gangs.flat_map(Run::live_ranks).map(|member| &member.node));
         for node in changed
             .into_iter()
             .filter_map(|name| state.nodes().get(name))
         {
-            self.read(state, pool, node);
+            self.load_node(state, pool, node);
         }
     }
 
-    fn read(&mut self, state: &State, pool: &PoolName, node: &Node) {
+    fn load_node(&mut self, state: &State, pool: &PoolName, node: &Node) {
         let name = &node.description.name;
         let is_usable = node.is_ready() && node.description.pool == *pool;
         let position = match self.row_of.get(name) {
@@ -85,58 +85,60 @@ impl Occupancy {
             self.rows_of_tenant[occupant.tenant].remove(&position);
         }
         let idle = node.devices.iter().map(|grants| grants.idle_milli());
-        let mut loose_milli = idle.map(u64::from).sum();
+        let mut available_milli = idle.map(u64::from).sum();
         for key in node.members.iter().filter(|_| is_usable) {
             let Some(run) = state.runs().get(&key.run) else {
                 continue;
             };
             let grants = node.devices.iter().filter_map(|d| d.holders.get(key));
-            let here_milli: u64 = grants.map(|grant| u64::from(grant.share_milli)).sum();
+            let local_milli: u64 = grants.map(|grant| u64::from(grant.share_milli)).sum();
             if run.stop_reason().is_some() {
-                loose_milli += here_milli;
-            } else if let Some(progression) = Progression::of(run).filter(|_| run.is_stoppable()) {
-                let tenant = self.number(&run.tenant);
+                available_milli += local_milli;
+            } else if let Some(progression) =
+                LevelSchedule::of(run).filter(|_| run.can_be_preempted())
+            {
+                let tenant = self.intern_tenant(&run.tenant);
                 self.rows_of_tenant[tenant].insert(position);
                 occupants.push(Occupant {
                     run: run.id,
                     tenant,
                     priority: run.spec.priority,
-                    here_milli,
+                    local_milli,
                     held_milli: run.held_milli(),
                     progression,
                 });
             }
         }
         let row = &mut self.rows[position];
-        (row.loose_milli, row.occupants) = (loose_milli, occupants);
+        (row.available_milli, row.occupants) = (available_milli, occupants);
     }
 
     fn add_row(&mut self, node: &NodeName) -> usize {
         self.row_of.insert(node.clone(), self.rows.len());
-        self.rows.push(Row {
+        self.rows.push(NodeRow {
             node: node.clone(),
-            loose_milli: 0,
+            available_milli: 0,
             occupants: Vec::new(),
         });
         self.rows.len() - 1
     }
 
-    fn number(&mut self, tenant: &TenantName) -> usize {
-        self.number_of(tenant).unwrap_or_else(|| {
-            let number = self.tenants();
-            self.number_of.insert(tenant.clone(), number);
+    fn intern_tenant(&mut self, tenant: &TenantName) -> usize {
+        self.tenant_index(tenant).unwrap_or_else(|| {
+            let number = self.tenant_count();
+            self.tenant_index.insert(tenant.clone(), number);
             self.rows_of_tenant.push(BTreeSet::new());
             number
         })
     }
 
     /// The number of a tenant that has had a run here.
-    pub fn number_of(&self, tenant: &TenantName) -> Option<usize> {
-        self.number_of.get(tenant).copied()
+    pub fn tenant_index(&self, tenant: &TenantName) -> Option<usize> {
+        self.tenant_index.get(tenant).copied()
     }
 
     /// How many tenants have a number.
-    pub fn tenants(&self) -> usize {
+    pub fn tenant_count(&self) -> usize {
         self.rows_of_tenant.len()
     }
 
@@ -145,7 +147,7 @@ impl Occupancy {
         &self,
         nodes: impl Iterator<Item = &'n NodeName>,
         tenants: impl Iterator<Item = usize>,
-    ) -> impl Iterator<Item = &Row> {
+    ) -> impl Iterator<Item = &NodeRow> {
         let mut is_listed = vec![false; self.rows.len()];
         let named = nodes.filter_map(|node| self.row_of.get(node));
         let mut positions = Vec::new();

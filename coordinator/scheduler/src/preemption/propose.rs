@@ -1,12 +1,12 @@
 //! Proposes preemptions for the runs that a scheduling pass could not place.
 
-use super::holders::Holders;
+use super::holders::PreemptionContext;
 use super::occupancy::Occupancy;
-use super::victims::Claim;
-use crate::allocation::Awaited;
+use super::victims::VictimSearch;
+use crate::allocation::Nomination;
 use crate::backfill::Reservation;
 use crate::plan::Plan;
-use coordinator_admission::quotas::{Meter, MostLent};
+use coordinator_admission::quotas::{MaxBorrowed, QuotaDimension};
 use coordinator_core::placement::Preemption;
 use coordinator_core::state::State;
 use platform_spec::{PoolName, RunId, TenantName};
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Claims looked at in one plan. Each may look at every node of the pool; the next plan, after these
 /// have been applied, looks at the next.
-const MOST_CLAIMS: usize = 32;
+const MAX_PREEMPTORS: usize = 32;
 
 /// Proposes who gives way to the runs that were refused, in their order. What is kept for a guaranteed run
 /// is no room for another's claim, nor is what those will have who await others' end.
@@ -23,110 +23,113 @@ const MOST_CLAIMS: usize = 32;
 pub fn propose<'a>(
     state: &'a State,
     pool: &'a PoolName,
-    (refused, awaiting): (&[RunId], &'a BTreeMap<RunId, Awaited>),
-    (kept, occupancy): (&'a [Reservation], &mut Occupancy),
+    (blocked, nominated): (&[RunId], &'a BTreeMap<RunId, Nomination>),
+    (reserved, occupancy): (&'a [Reservation], &mut Occupancy),
     now_us: u64,
     plan: &mut Plan,
 ) -> bool {
-    if refused.is_empty() {
+    if blocked.is_empty() {
         return false;
     }
-    let mut holders = Holders::of(state, pool, std::mem::take(occupancy));
-    for (id, awaited) in awaiting {
+    let mut context = PreemptionContext::of(state, pool, std::mem::take(occupancy));
+    for (id, nomination) in nominated {
         let Some(run) = state.runs().get(id) else {
             continue;
         };
         // Nobody knows yet on which of the models that it accepts it will be.
-        let asked = run.spec.gpu_milli();
+        let requested = run.spec.gpu_milli();
         let open = state
             .tenants()
-            .metered_models(pool)
-            .filter(|model| Meter::of_model(pool, model).is_open_to(run.spec.gpu_model.as_deref()))
-            .map(|model| (model, asked));
-        holders.claimed.add(state, &run.tenant, asked, open);
-        for member in &awaited.members {
-            let awaited = (run, &awaited.demand, member);
-            let node = holders.awaited.entry(&member.node).or_default();
-            node.push(awaited);
+            .models_with_quotas(pool)
+            .filter(|model| {
+                QuotaDimension::for_model(pool, model).matches_model(run.spec.gpu_model.as_deref())
+            })
+            .map(|model| (model, requested));
+        context.promised.add(state, &run.tenant, requested, open);
+        for rank in &nomination.ranks {
+            let nomination = (run, &nomination.demand, rank);
+            let node = context.nominated.entry(&rank.node).or_default();
+            node.push(nomination);
         }
     }
-    let for_good = |kept: &&Reservation| kept.guaranteed && !kept.is_owed_at_once(state, now_us);
-    for reservation in kept.iter().filter(for_good) {
-        for member in &reservation.members {
-            holders.kept.insert(&member.node, reservation.run);
+    let is_exclusive =
+        |reserved: &&Reservation| reserved.guaranteed && !reserved.can_reclaim_now(state, now_us);
+    for reservation in reserved.iter().filter(is_exclusive) {
+        for rank in &reservation.ranks {
+            context.reserved.insert(&rank.node, reservation.run);
         }
     }
-    let waiting = (refused, awaiting);
-    let is_owed = claim_in_turn(state, pool, waiting, &mut holders, now_us, plan);
-    if !is_owed {
+    let waiting = (blocked, nominated);
+    let has_reclaimed = run_round(state, pool, waiting, &mut context, now_us, plan);
+    if !has_reclaimed {
         let used = |name: &TenantName| state.used_milli(name, pool);
-        holders.shared = Some(MostLent::of(state.tenants(), pool, used));
-        claim_in_turn(state, pool, waiting, &mut holders, now_us, plan);
+        context.fair_share = Some(MaxBorrowed::new(state.tenants(), pool, used));
+        run_round(state, pool, waiting, &mut context, now_us, plan);
     }
-    *occupancy = holders.occupancy.into_inner();
-    is_owed
+    *occupancy = context.occupancy.into_inner();
+    has_reclaimed
 }
 
 /// Each run that was refused claims in turn; whether anybody gives way.
-fn claim_in_turn<'a>(
+fn run_round<'a>(
     state: &'a State,
     pool: &'a PoolName,
-    (refused, awaiting): (&[RunId], &BTreeMap<RunId, Awaited>),
-    holders: &mut Holders<'a>,
+    (blocked, nominated): (&[RunId], &BTreeMap<RunId, Nomination>),
+    context: &mut PreemptionContext<'a>,
     now_us: u64,
     plan: &mut Plan,
 ) -> bool {
     let before = plan.preemptions.len();
     // The first of each line, then the second of each: an owner of many equal runs has all that it is
     // owed back at once, and not one by one as each gets its devices.
-    let mut lines: VecDeque<_> = refused
+    let mut queues: VecDeque<_> = blocked
         .iter()
-        .take(MOST_CLAIMS)
+        .take(MAX_PREEMPTORS)
         .filter_map(|id| state.runs().get(id))
         .map(|run| {
-            let line = state.queues().line_from(run);
+            let queue = state.queues().same_shape_from(run);
             // Others are leaving already, and it waits for them.
-            line.filter(|id| !awaiting.contains_key(id))
+            queue.filter(|id| !nominated.contains_key(id))
         })
         .collect();
-    for _ in 0..MOST_CLAIMS {
-        let Some(mut line) = lines.pop_front() else {
+    for _ in 0..MAX_PREEMPTORS {
+        let Some(mut queue) = queues.pop_front() else {
             break;
         };
-        let Some(run) = line.next().and_then(|id| state.runs().get(&id)) else {
+        let Some(run) = queue.next().and_then(|id| state.runs().get(&id)) else {
             continue;
         };
-        let ways = state.ways(&run.spec);
-        let claim_as = |demand| Claim::new((state, pool), run, demand, holders, now_us);
+        let variants = state.demand_variants(&run.spec);
+        let search_for = |demand| VictimSearch::new((state, pool), run, demand, context, now_us);
         // Where quota is stated by model, on the first model on which others make room.
-        let mut in_vain = false;
-        let found = ways.iter().find_map(|demand| {
-            let mut claim = claim_as(demand);
-            let victims = claim.victims();
-            in_vain |= claim.seeks_a_part;
-            if let Some(at_us) = claim.again_at_us {
-                plan.look_again_at(at_us);
+        let mut tried_fair_share = false;
+        let found = variants.iter().find_map(|demand| {
+            let mut search = search_for(demand);
+            let victims = search.victims();
+            tried_fair_share |= search.seeks_fair_share;
+            if let Some(at_us) = search.replan_at_us {
+                plan.replan_at(at_us);
             }
             let (victims, nodes) = victims.filter(|(victims, _)| !victims.is_empty())?;
-            Some((victims, nodes, claim.given, demand))
+            Some((victims, nodes, search.freed, demand))
         });
         // What gives way to those before it may be enough for another of its models.
-        let has_room = |demand| claim_as(demand).has_room();
-        let found = found.filter(|_| ways.len() == 1 || !ways.iter().any(has_room));
-        let Some((victims, nodes, given, demand)) = found else {
+        let has_room = |demand| search_for(demand).has_room();
+        let found = found.filter(|_| variants.len() == 1 || !variants.iter().any(has_room));
+        let Some((victims, nodes, freed, demand)) = found else {
             // Nor would it make room for its equals.
-            holders.vain_shares += usize::from(in_vain);
+            context.failed_searches += usize::from(tried_fair_share);
             continue;
         };
-        lines.push_back(line);
-        holders.given = given;
-        holders.nodes_taken.extend(nodes);
-        holders.stopped.extend(&victims);
-        let asked = run.spec.gpu_milli();
-        let of_model = demand.only_model.as_deref().map(|model| (model, asked));
-        holders
-            .claimed
-            .add(state, &run.tenant, asked, of_model.into_iter());
+        queues.push_back(queue);
+        context.freed = freed;
+        context.nodes_taken.extend(nodes);
+        context.stopped.extend(&victims);
+        let requested = run.spec.gpu_milli();
+        let of_model = demand.only_model.as_deref().map(|model| (model, requested));
+        context
+            .promised
+            .add(state, &run.tenant, requested, of_model.into_iter());
         plan.preemptions
             .extend(victims.into_iter().filter_map(|victim| {
                 Some(Preemption {

@@ -3,10 +3,10 @@
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use coordinator_scheduler::backfill::{BEYOND_LIMIT_US, MOST_RESERVATIONS, Reservation};
-use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::backfill::{LIMIT_OVERHEAD_US, MAX_RESERVATIONS, Reservation};
+use coordinator_scheduler::explain::{WaitKind, explain};
 use coordinator_scheduler::plan;
-use platform_spec::{MemberPhase, RunId, WorkloadSpec};
+use platform_spec::{RankPhase, RunId, WorkloadSpec};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ type Held = (u32, Option<u64>);
 fn running_on(world: &mut World, spec: WorkloadSpec, node: &str, devices: &[u32]) -> RunId {
     let run = world.submit(spec);
     world.place_on(run, &[(node, devices)]);
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     run
 }
 
@@ -43,7 +43,7 @@ fn reservations(world: &World) -> Vec<Reservation> {
 }
 
 /// Applies something that changes nothing, so that the state's own clock is the world's.
-fn tell_the_time(world: &mut World) {
+fn sync_clock(world: &mut World) {
     world.accept(Command::Place(commands::Place {
         placements: Vec::new(),
     }));
@@ -51,14 +51,14 @@ fn tell_the_time(world: &mut World) {
 
 fn nodes(reservation: &Reservation) -> BTreeSet<&str> {
     reservation
-        .members
+        .ranks
         .iter()
         .map(|member| member.node.as_str())
         .collect()
 }
 
 /// Two nodes of two GPUs, one of each taken for an hour; and a gang that needs both whole.
-fn with_a_waiting_gang() -> (World, [RunId; 2], RunId) {
+fn with_waiting_gang() -> (World, [RunId; 2], RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let holders = [
         running_on(&mut world, limited(60, gpus(1)), "node-1", &[0]),
@@ -69,16 +69,16 @@ fn with_a_waiting_gang() -> (World, [RunId; 2], RunId) {
 }
 
 #[test]
-fn a_gang_that_found_no_room_for_too_long_has_its_nodes_kept_until_it_starts() {
-    let (mut world, holders, gang) = with_a_waiting_gang();
+fn long_waiting_gang_holds_reservation_until_it_starts() {
+    let (mut world, holders, gang) = with_waiting_gang();
     assert!(reservations(&world).is_empty());
     world.now_us += 5 * MINUTE_US;
-    let kept = reservations(&world);
-    assert_eq!(kept.len(), 1);
-    assert_eq!(kept[0].run, gang);
-    assert_eq!(nodes(&kept[0]), BTreeSet::from(["node-1", "node-2"]));
-    let longest_us = SECOND_US + 60 * MINUTE_US + BEYOND_LIMIT_US;
-    assert_eq!(kept[0].start_us, Some(longest_us));
+    let reserved = reservations(&world);
+    assert_eq!(reserved.len(), 1);
+    assert_eq!(reserved[0].run, gang);
+    assert_eq!(nodes(&reserved[0]), BTreeSet::from(["node-1", "node-2"]));
+    let longest_us = SECOND_US + 60 * MINUTE_US + LIMIT_OVERHEAD_US;
+    assert_eq!(reserved[0].start_us, Some(longest_us));
 
     let forever = world.submit(gpus(1));
     let too_long = world.submit(limited(56, gpus(1)));
@@ -93,15 +93,15 @@ fn a_gang_that_found_no_room_for_too_long_has_its_nodes_kept_until_it_starts() {
 }
 
 #[test]
-fn before_that_what_is_small_goes_past() {
-    let (mut world, _, _) = with_a_waiting_gang();
+fn small_run_overtakes_gang_before_reservation_is_due() {
+    let (mut world, _, _) = with_waiting_gang();
     let forever = world.submit(gpus(1));
     assert_eq!(world.plan_and_place(), [forever]);
 }
 
 #[test]
-fn nodes_outside_a_reservation_are_for_everybody() {
-    let (mut world, _, gang) = with_a_waiting_gang();
+fn unreserved_nodes_stay_available() {
+    let (mut world, _, gang) = with_waiting_gang();
     world.now_us += 5 * MINUTE_US;
     world.join(describe("node-3", "default", "T4-16G"));
     let forever = world.submit(gpus(1));
@@ -111,7 +111,7 @@ fn nodes_outside_a_reservation_are_for_everybody() {
 }
 
 #[test]
-fn only_the_devices_that_are_needed_are_kept() {
+fn reserves_only_required_devices() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G"), ("node-2", "A100-80G")]);
     running_on(&mut world, limited(60, gpus(1)), "node-2", &[0]);
     let gang = world.submit(gang(2));
@@ -124,7 +124,7 @@ fn only_the_devices_that_are_needed_are_kept() {
 }
 
 #[test]
-fn nodes_with_known_ends_are_kept_before_others_and_then_those_with_the_least_to_wait_for() {
+fn reserves_nodes_by_end_time_then_by_gpus_to_free() {
     let table: &[(&[Held], &[&str])] = &[
         (
             &[(1, None), (2, Some(90)), (2, Some(60))],
@@ -157,20 +157,20 @@ fn nodes_with_known_ends_are_kept_before_others_and_then_those_with_the_least_to
         }
         world.submit(large_gang(2, 2));
         world.now_us += 5 * MINUTE_US;
-        let kept = reservations(&world);
+        let reserved = reservations(&world);
         let expected: BTreeSet<&str> = expected.iter().copied().collect();
-        assert_eq!(nodes(&kept[0]), expected, "{held:?}");
+        assert_eq!(nodes(&reserved[0]), expected, "{held:?}");
     }
 }
 
 #[test]
-fn where_an_end_is_not_known_only_what_is_shorter_than_the_wait_may_use_what_is_kept() {
+fn backfill_is_limited_to_reservation_delay_when_end_is_unknown() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let forever = running_on(&mut world, gpus(1), "node-1", &[0]);
     let large = world.submit(gpus(2));
     world.now_us += 5 * MINUTE_US;
-    let kept = reservations(&world);
-    assert_eq!(kept[0].start_us, None);
+    let reserved = reservations(&world);
+    assert_eq!(reserved[0].start_us, None);
     let _long = world.submit(limited(10, gpus(1)));
     let short = world.submit(limited(4, gpus(1)));
     assert_eq!(world.plan_and_place(), [short]);
@@ -183,16 +183,16 @@ fn where_an_end_is_not_known_only_what_is_shorter_than_the_wait_may_use_what_is_
 }
 
 #[test]
-fn what_borrows_keeps_nothing_from_what_is_guaranteed() {
+fn borrower_reservation_does_not_block_run_within_quota() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let holder = world.submit_for("guests", limited(60, gpus(1)));
     world.plan_and_place();
-    world.report(holder, 0, MemberPhase::Running);
+    world.report(holder, 0, RankPhase::Running);
     let borrower = world.submit_for("guests", gpus(4));
     world.now_us += 5 * MINUTE_US;
-    let kept = reservations(&world);
-    assert_eq!((kept[0].run, kept[0].guaranteed), (borrower, false));
+    let reserved = reservations(&world);
+    assert_eq!((reserved[0].run, reserved[0].guaranteed), (borrower, false));
     let other = world.submit_for("guests", gpus(1));
     assert_eq!(world.plan_and_place(), []);
     let owner = world.submit_for("nlp", gpus(2));
@@ -201,7 +201,7 @@ fn what_borrows_keeps_nothing_from_what_is_guaranteed() {
 }
 
 #[test]
-fn each_tenant_has_one_reservation_and_a_pool_has_few() {
+fn limits_reservations_per_tenant_and_pool() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let holder = running_on(&mut world, limited(60, gpus(1)), "node-1", &[0]);
     for count in 0..6 {
@@ -210,37 +210,38 @@ fn each_tenant_has_one_reservation_and_a_pool_has_few() {
         }
     }
     world.now_us += 5 * MINUTE_US;
-    let kept = reservations(&world);
-    let tenants: BTreeSet<_> = kept
+    let reserved = reservations(&world);
+    let tenants: BTreeSet<_> = reserved
         .iter()
-        .map(|kept| &world.run(kept.run).tenant)
+        .map(|reserved| &world.run(reserved.run).tenant)
         .collect();
     assert_eq!(
-        (kept.len(), tenants.len()),
-        (MOST_RESERVATIONS, MOST_RESERVATIONS)
+        (reserved.len(), tenants.len()),
+        (MAX_RESERVATIONS, MAX_RESERVATIONS)
     );
     assert!(
-        kept.iter()
+        reserved
+            .iter()
             .skip(1)
-            .all(|later| later.start_us.is_none() && later.run > kept[0].run),
+            .all(|later| later.start_us.is_none() && later.run > reserved[0].run),
         "the others wait for the first, which has no time limit"
     );
     world.end(holder, 0, EndKind::Exited { code: 0 });
-    assert_eq!(world.plan_and_place(), [kept[0].run]);
+    assert_eq!(world.plan_and_place(), [reserved[0].run]);
 }
 
 #[test]
-fn a_wait_says_what_is_kept_for_whom_and_which_time_limit_would_do() {
-    let (mut world, _, gang) = with_a_waiting_gang();
+fn explain_reports_reservation_and_backfill_time_limit() {
+    let (mut world, _, gang) = with_waiting_gang();
     world.now_us += 5 * MINUTE_US;
     let small = world.submit(gpus(1));
     let pair = world.submit(WorkloadSpec {
         nodes: 2,
         ..gpus(1)
     });
-    tell_the_time(&mut world);
+    sync_clock(&mut world);
     let waiting = explain(&world.state, world.run(gang));
-    assert_eq!(waiting.tier, Tier::WaitingForCapacity);
+    assert_eq!(waiting.tier, WaitKind::WaitingForCapacity);
     assert_eq!(
         waiting.reasons,
         [
@@ -251,7 +252,7 @@ fn a_wait_says_what_is_kept_for_whom_and_which_time_limit_would_do() {
     );
     for run in [small, pair] {
         let waiting = explain(&world.state, world.run(run));
-        assert_eq!(waiting.tier, Tier::WaitingForReserved);
+        assert_eq!(waiting.tier, WaitKind::WaitingForReserved);
         assert_eq!(
             waiting.summary,
             format!("the room that is free is kept for {gang}")
@@ -272,17 +273,17 @@ fn a_wait_says_what_is_kept_for_whom_and_which_time_limit_would_do() {
 }
 
 #[test]
-fn who_claims_takes_nothing_that_is_kept_for_another_within_its_guarantee() {
+fn preemptor_avoids_nodes_reserved_for_run_within_quota() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 2, None, None);
     world.quota("vision", 2, None, None);
-    let a_little = WorkloadSpec {
+    let small = WorkloadSpec {
         cpu_milli: Some(1_000),
         ..gpus(1)
     };
-    let holder = world.submit_for("nlp", limited(60, a_little));
+    let holder = world.submit_for("nlp", limited(60, small));
     world.place_on(holder, &[("node-1", &[0])]);
-    world.report(holder, 0, MemberPhase::Running);
+    world.report(holder, 0, RankPhase::Running);
     let borrower = world.submit_for("guests", gpus(2));
     world.place_on(borrower, &[("node-2", &[0, 1])]);
     // It waits for the CPU of its own tenant's run.
@@ -294,8 +295,8 @@ fn who_claims_takes_nothing_that_is_kept_for_another_within_its_guarantee() {
     world.set_policy(|policy| policy.minimum_run_ms = 3_600_000);
     let own = world.submit_for("nlp", whole);
     world.now_us += 5 * MINUTE_US;
-    let kept = reservations(&world);
-    assert_eq!(kept[0].run, own);
+    let reserved = reservations(&world);
+    assert_eq!(reserved[0].run, own);
     world.set_policy(|policy| policy.minimum_run_ms = 0);
     let pair = world.submit_for("vision", gang(2));
     assert_eq!(
@@ -345,7 +346,7 @@ fn arrivals() -> impl Strategy<Value = Vec<Arrival>> {
 
 /// What is to happen to a run that was placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Next {
+enum SimEvent {
     Begin(RunId),
     End(RunId),
     Arrive(usize),
@@ -354,23 +355,23 @@ enum Next {
 const TENANTS: [&str; 3] = ["default", "nlp", "vision"];
 
 /// Plays arrivals against a pool, and says how long the gang waited, `None`: it never started.
-fn wait_of_gang(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u64> {
+fn gang_wait_us(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u64> {
     let mut world = World::new();
     for node in 0..nodes {
         world.join(describe(&format!("node-{node}"), "default", "3xA100-80G"));
     }
-    let mut agenda: BTreeSet<(u64, Next)> = BTreeSet::new();
+    let mut events: BTreeSet<(u64, SimEvent)> = BTreeSet::new();
     let mut at_us = world.now_us;
     for (position, arrival) in arrivals.iter().enumerate() {
         at_us += arrival.after_s * SECOND_US;
-        agenda.insert((at_us, Next::Arrive(position)));
+        events.insert((at_us, SimEvent::Arrive(position)));
     }
     let mut shapes: std::collections::BTreeMap<RunId, Arrival> = std::collections::BTreeMap::new();
     let mut gang: Option<(RunId, u64)> = None;
-    while let Some((at_us, next)) = agenda.pop_first() {
+    while let Some((at_us, next)) = events.pop_first() {
         world.now_us = world.now_us.max(at_us);
         match next {
-            Next::Arrive(position) => {
+            SimEvent::Arrive(position) => {
                 let arrival = &arrivals[position];
                 let run = world.submit_for(
                     TENANTS[arrival.tenant],
@@ -393,10 +394,10 @@ fn wait_of_gang(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u
                     ));
                 }
             }
-            Next::Begin(run) => {
-                world.report(run, 0, MemberPhase::Running);
+            SimEvent::Begin(run) => {
+                world.report(run, 0, RankPhase::Running);
             }
-            Next::End(run) => {
+            SimEvent::End(run) => {
                 world.end(run, 0, EndKind::Exited { code: 0 });
             }
         }
@@ -408,8 +409,8 @@ fn wait_of_gang(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u
             let begins_us = world.now_us + arrival.install_s * SECOND_US;
             let killed_us = 30 * SECOND_US * (arrival.runs_percent.saturating_sub(100)) / 10;
             let ran_us = arrival.limit_s * SECOND_US * arrival.runs_percent.min(100) / 100;
-            agenda.insert((begins_us, Next::Begin(run)));
-            agenda.insert((begins_us + ran_us + killed_us + 1, Next::End(run)));
+            events.insert((begins_us, SimEvent::Begin(run)));
+            events.insert((begins_us + ran_us + killed_us + 1, SimEvent::End(run)));
         }
     }
     None
@@ -422,14 +423,14 @@ proptest! {
     /// pool that is next and whose tenant holds nothing starts within the wait that the policy states and the
     /// longest time limit, with what installing and ending take.
     #[test]
-    fn a_gang_of_the_whole_pool_starts_within_the_stated_wait_and_the_longest_time_limit(
+    fn pool_sized_gang_has_bounded_wait(
         nodes in 1_u32..5,
         arrivals in arrivals(),
         gang_after in 0_usize..60,
     ) {
         let longest_us = arrivals.iter().map(|arrival| arrival.limit_s).max().unwrap_or(0) * SECOND_US;
-        let waited_us = wait_of_gang(nodes, &arrivals, gang_after);
-        let bound_us = 5 * MINUTE_US + longest_us + 2 * BEYOND_LIMIT_US;
+        let waited_us = gang_wait_us(nodes, &arrivals, gang_after);
+        let bound_us = 5 * MINUTE_US + longest_us + 2 * LIMIT_OVERHEAD_US;
         prop_assert!(
             waited_us.is_some_and(|waited_us| waited_us <= bound_us),
             "it waited {waited_us:?} us of at most {bound_us}"

@@ -5,7 +5,7 @@ use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Planner, plan};
-use platform_spec::{MemberPhase, RunId, WorkloadSpec};
+use platform_spec::{RankPhase, RunId, WorkloadSpec};
 use proptest::prelude::*;
 
 const SECOND_US: u64 = 1_000_000;
@@ -26,7 +26,7 @@ enum Step {
     Cordon(usize),
     Uncordon(usize),
     /// Seconds.
-    Pass(u64),
+    Advance(u64),
     /// Plans; the second says whether what was proposed comes to be.
     Plan(bool),
 }
@@ -60,12 +60,12 @@ fn steps() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(Step::Cancel),
         1 => (0..NODES.len()).prop_map(Step::Cordon),
         2 => (0..NODES.len()).prop_map(Step::Uncordon),
-        4 => prop_oneof![0_u64..10, 30_u64..90, Just(60), 100_u64..600].prop_map(Step::Pass),
+        4 => prop_oneof![0_u64..10, 30_u64..90, Just(60), 100_u64..600].prop_map(Step::Advance),
         6 => prop::bool::weighted(0.8).prop_map(Step::Plan),
     ]
 }
 
-fn some(world: &World, which: usize, phase: &RunPhase) -> Option<RunId> {
+fn pick_run(world: &World, index: usize, phase: &RunPhase) -> Option<RunId> {
     let runs: Vec<RunId> = world
         .state
         .runs()
@@ -73,25 +73,25 @@ fn some(world: &World, which: usize, phase: &RunPhase) -> Option<RunId> {
         .filter(|run| run.phase == *phase)
         .map(|run| run.id)
         .collect();
-    runs.get(which.checked_rem(runs.len())?).copied()
+    runs.get(index.checked_rem(runs.len())?).copied()
 }
 
-fn report(world: &mut World, run: RunId, phase: MemberPhase) {
+fn report(world: &mut World, run: RunId, phase: RankPhase) {
     for member in 0..world.run(run).spec.nodes {
-        let is_there = world
+        let is_active = world
             .run(run)
             .last_attempt()
-            .is_some_and(|attempt| !attempt.is_over());
+            .is_some_and(|attempt| !attempt.is_ended());
         match phase {
-            _ if !is_there => return,
-            MemberPhase::Ended => world.end(run, member, EndKind::Exited { code: 0 }),
+            _ if !is_active => return,
+            RankPhase::Ended => world.end(run, member, EndKind::Exited { code: 0 }),
             phase => world.report(run, member, phase),
         };
     }
 }
 
 /// How many reservations were compared.
-fn play(steps: &[Step]) -> Result<usize, TestCaseError> {
+fn run_steps(steps: &[Step]) -> Result<usize, TestCaseError> {
     let mut world = World::with_nodes(&NODES);
     let tenants = ["default", "nlp", "vision"];
     world.quota("nlp", 4, None, None);
@@ -106,18 +106,18 @@ fn play(steps: &[Step]) -> Result<usize, TestCaseError> {
                     ..*spec.clone()
                 }));
             }
-            Step::Begin(which) => {
-                if let Some(run) = some(&world, *which, &RunPhase::Active) {
-                    report(&mut world, run, MemberPhase::Running);
+            Step::Begin(index) => {
+                if let Some(run) = pick_run(&world, *index, &RunPhase::Active) {
+                    report(&mut world, run, RankPhase::Running);
                 }
             }
-            Step::End(which) => {
-                if let Some(run) = some(&world, *which, &RunPhase::Active) {
-                    report(&mut world, run, MemberPhase::Ended);
+            Step::End(index) => {
+                if let Some(run) = pick_run(&world, *index, &RunPhase::Active) {
+                    report(&mut world, run, RankPhase::Ended);
                 }
             }
-            Step::Cancel(which) => {
-                if let Some(run) = some(&world, *which, &RunPhase::Active) {
+            Step::Cancel(index) => {
+                if let Some(run) = pick_run(&world, *index, &RunPhase::Active) {
                     world.cancel(run);
                 }
             }
@@ -132,18 +132,18 @@ fn play(steps: &[Step]) -> Result<usize, TestCaseError> {
                     node: node_name(NODES[*node].0),
                 }));
             }
-            Step::Pass(seconds) => world.now_us += seconds * SECOND_US,
-            Step::Plan(comes_to_be) => {
-                let kept = planner.plan(&world.state, world.now_us);
+            Step::Advance(seconds) => world.now_us += seconds * SECOND_US,
+            Step::Plan(should_apply) => {
+                let cached = planner.plan(&world.state, world.now_us);
                 let fresh = plan(&world.state, world.now_us);
-                prop_assert_eq!(&kept, &fresh, "a kept planner and a new one disagree");
-                compared += kept.reservations.len();
-                if *comes_to_be {
+                prop_assert_eq!(&cached, &fresh, "a kept planner and a new one disagree");
+                compared += cached.reservations.len();
+                if *should_apply {
                     world.apply(Command::Place(commands::Place {
-                        placements: kept.placements,
+                        placements: cached.placements,
                     }));
                     world.apply(Command::Preempt(commands::Preempt {
-                        preemptions: kept.preemptions,
+                        preemptions: cached.preemptions,
                     }));
                 }
             }
@@ -156,15 +156,15 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_kept_planner_keeps_the_same_devices_as_a_new_one(
+    fn cached_planner_matches_fresh_planner(
         steps in proptest::collection::vec(steps(), 20..160),
     ) {
-        play(&steps)?;
+        run_steps(&steps)?;
     }
 }
 
 #[test]
-fn histories_like_these_do_have_reservations() {
+fn generated_histories_exercise_reservations() {
     use proptest::strategy::ValueTree as _;
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::deterministic();
@@ -172,7 +172,7 @@ fn histories_like_these_do_have_reservations() {
         .map(|_| {
             let steps = proptest::collection::vec(steps(), 150).new_tree(&mut runner);
             let steps = steps.expect("steps can be drawn").current();
-            play(&steps).expect("the planners agree")
+            run_steps(&steps).expect("the planners agree")
         })
         .sum();
     assert!(compared > 100, "only {compared} reservations");

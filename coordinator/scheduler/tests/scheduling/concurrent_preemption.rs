@@ -3,7 +3,7 @@
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::explain::{WaitKind, explain};
 use coordinator_scheduler::plan;
 use platform_spec::{RunId, WorkloadSpec};
 
@@ -31,7 +31,7 @@ fn cancel(world: &mut World, run: RunId) {
 }
 
 #[test]
-fn who_has_had_devices_since_and_waits_again_has_no_claim_left() {
+fn requeued_preemptor_loses_its_nomination() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G"), ("node-2", "A100-80G")]);
     let holders = [0, 1].map(|_| world.submit(gpus(1)));
     world.plan_and_place();
@@ -49,14 +49,14 @@ fn who_has_had_devices_since_and_waits_again_has_no_claim_left() {
     cordon(&mut world, "node-2");
     let reason = world.attempt(stopped[0]).stopping.clone();
     let reason = reason.expect("it is stopping");
-    assert_eq!(reason.claimant(), Some(urgent));
-    assert!(world.state.waiting_claimant(&reason).is_none());
+    assert_eq!(reason.preemptor(), Some(urgent));
+    assert!(world.state.waiting_preemptor(&reason).is_none());
     let waiting = explain(&world.state, world.run(urgent));
-    assert_eq!(waiting.tier, Tier::WaitingForCapacity);
+    assert_eq!(waiting.tier, WaitKind::WaitingForCapacity);
 }
 
 #[test]
-fn who_could_not_start_though_others_leave_does_not_stand_in_the_way_of_its_tenant() {
+fn quota_blocked_preemptor_does_not_block_its_tenant() {
     let nodes = ["node-1", "node-2", "node-3"].map(|name| (name, "A100-80G"));
     let mut world = World::with_nodes(&nodes);
     world.quota("nlp", 2, None, None);
@@ -82,7 +82,7 @@ fn who_could_not_start_though_others_leave_does_not_stand_in_the_way_of_its_tena
 }
 
 #[test]
-fn what_a_claimant_awaits_of_those_who_leave_for_nobody_counts_for_its_tenant() {
+fn nomination_on_cancelled_runs_devices_counts_against_quota() {
     let nodes = ["node-1", "node-2", "node-3"].map(|name| (name, "A100-80G"));
     let mut world = World::with_nodes(&nodes);
     world.quota("nlp", 1, None, None);
@@ -110,7 +110,7 @@ fn what_a_claimant_awaits_of_those_who_leave_for_nobody_counts_for_its_tenant() 
 }
 
 #[test]
-fn nobody_is_stopped_for_the_sake_of_room_that_another_awaits() {
+fn does_not_preempt_for_capacity_nominated_to_another_run() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 3, None, None);
     world.quota("vision", 2, None, None);
@@ -133,7 +133,7 @@ fn nobody_is_stopped_for_the_sake_of_room_that_another_awaits() {
 }
 
 #[test]
-fn nothing_is_kept_for_who_would_not_be_let_start_when_all_have_gone() {
+fn skips_nomination_when_limits_would_block_preemptor() {
     let changes: [(&str, Change); 3] = [
         ("a limit of the only model", |world| {
             world.accept(Command::SetQuota(QuotaChange {
@@ -150,7 +150,7 @@ fn nothing_is_kept_for_who_would_not_be_let_start_when_all_have_gone() {
             });
         }),
     ];
-    for (what, change) in changes {
+    for (case, change) in changes {
         let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
         let holder = world.submit_for("nlp", gpus(4));
         world.plan_and_place();
@@ -161,16 +161,16 @@ fn nothing_is_kept_for_who_would_not_be_let_start_when_all_have_gone() {
             ..gpus(4)
         };
         world.submit_for("nlp", urgent);
-        assert_eq!(world.plan_and_preempt(), [holder], "{what}");
+        assert_eq!(world.plan_and_preempt(), [holder], "{case}");
         change(&mut world);
         world.end(holder, 0, EndKind::Exited { code: 0 });
         let small = world.submit_for("nlp", gpus(1));
-        assert_eq!(world.plan_and_place(), [small], "{what}");
+        assert_eq!(world.plan_and_place(), [small], "{case}");
     }
 }
 
 #[test]
-fn room_is_kept_on_a_model_of_which_the_claimant_may_have_as_much() {
+fn nominates_only_device_models_within_tenant_limit() {
     let mut world = World::with_nodes(&[("node-a", "2xA100-80G"), ("node-t", "2xT4-16G")]);
     world.tenant("nlp");
     world.accept(Command::SetQuota(QuotaChange {
@@ -196,7 +196,7 @@ fn room_is_kept_on_a_model_of_which_the_claimant_may_have_as_much() {
 }
 
 #[test]
-fn what_one_claimant_needs_no_more_is_kept_for_the_next() {
+fn unneeded_victim_capacity_passes_to_next_preemptor() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "A100-80G"),
@@ -234,7 +234,7 @@ fn what_one_claimant_needs_no_more_is_kept_for_the_next() {
 }
 
 #[test]
-fn what_an_owner_keeps_of_a_model_is_kept_though_it_awaits_devices_of_another() {
+fn lending_limit_holds_while_owner_is_nominated_on_another_model() {
     let mut world = World::with_nodes(&[("node-s", "3xA100-40G"), ("node-l", "4xA100-80G")]);
     let guests = [3, 4].map(|count| world.submit_for("guests", gpus(count)));
     world.plan_and_place();

@@ -1,11 +1,11 @@
 //! Quota of single device models, as plans see it: one node of four A100 and one of four T4.
 
-use coordinator_admission::quotas::Meter;
+use coordinator_admission::quotas::QuotaDimension;
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
-use coordinator_scheduler::forecast::{Durations, outlook};
+use coordinator_scheduler::explain::{WaitKind, explain};
+use coordinator_scheduler::forecast::{Durations, start_estimate};
 use coordinator_scheduler::plan;
 use platform_spec::{RunId, WorkloadSpec};
 
@@ -57,7 +57,7 @@ fn stop(world: &mut World, runs: &[RunId]) {
 }
 
 #[test]
-fn a_run_that_takes_any_model_is_put_first_where_it_is_within_its_guarantee() {
+fn prefers_device_model_within_quota() {
     let mut world = two_models();
     set(&mut world, "nlp", "T4-16G", 2, None);
     set(&mut world, "vision", "A100-80G", 4, None);
@@ -71,7 +71,7 @@ fn a_run_that_takes_any_model_is_put_first_where_it_is_within_its_guarantee() {
 }
 
 #[test]
-fn a_limit_of_one_model_leaves_the_others_open_and_explain_names_the_line() {
+fn per_model_limit_blocks_only_that_model() {
     let mut world = two_models();
     set(&mut world, "nlp", "A100-80G", 1, Some(2));
     let runs: Vec<RunId> = (0..3)
@@ -79,7 +79,7 @@ fn a_limit_of_one_model_leaves_the_others_open_and_explain_names_the_line() {
         .collect();
     assert_eq!(world.plan_and_place(), runs[..2]);
     let waiting = explain(&world.state, world.run(runs[2]));
-    assert_eq!(waiting.tier, Tier::OverLimit);
+    assert_eq!(waiting.tier, WaitKind::OverLimit);
     assert_eq!(
         waiting.summary,
         "tenant nlp holds 2 of its limit of 2 GPUs of A100-80G in pool default, and this run asks for 1"
@@ -90,9 +90,9 @@ fn a_limit_of_one_model_leaves_the_others_open_and_explain_names_the_line() {
         "{hint}"
     );
     let durations = Durations::of(&world.state);
-    let outlook =
-        outlook(world.state.live_copy(), &durations, runs[2], world.now_us).expect("it waits");
-    let flags: Vec<&str> = outlook
+    let estimate = start_estimate(world.state.live_copy(), &durations, runs[2], world.now_us)
+        .expect("it waits");
+    let flags: Vec<&str> = estimate
         .changes
         .iter()
         .map(|change| change.flags.as_str())
@@ -104,7 +104,7 @@ fn a_limit_of_one_model_leaves_the_others_open_and_explain_names_the_line() {
 }
 
 #[test]
-fn what_is_not_lent_of_a_model_is_kept_and_the_other_model_is_borrowed() {
+fn lending_limit_applies_per_device_model() {
     let mut world = two_models();
     world.tenant("nlp");
     world.accept(Command::SetQuota(model_quota(
@@ -119,13 +119,13 @@ fn what_is_not_lent_of_a_model_is_kept_and_the_other_model_is_borrowed() {
         .collect();
     let placed = world.plan_and_place();
     assert_eq!(placed.len(), 5, "four of nobody's and one that is lent");
-    let waits = runs.iter().find(|run| !placed.contains(run));
-    let waiting = explain(&world.state, world.run(*waits.expect("one waits")));
+    let queued = runs.iter().find(|run| !placed.contains(run));
+    let waiting = explain(&world.state, world.run(*queued.expect("one waits")));
     // Of T4 there is none left, whoever's: that is what would help first.
-    assert_ne!(waiting.tier, Tier::NextPlan, "{waiting:?}");
+    assert_ne!(waiting.tier, WaitKind::NextPlan, "{waiting:?}");
     let a100 = world.submit_for("guests", on("A100", gpus(1)));
     let waiting = explain(&world.state, world.run(a100));
-    assert_eq!(waiting.tier, Tier::OverQuota);
+    assert_eq!(waiting.tier, WaitKind::OverQuota);
     assert_eq!(
         waiting.summary,
         "it would borrow 1 GPUs of A100-80G in pool default: 3 are idle, and 3 of them are not lent"
@@ -133,7 +133,7 @@ fn what_is_not_lent_of_a_model_is_kept_and_the_other_model_is_borrowed() {
 }
 
 #[test]
-fn an_owner_takes_its_model_back_from_those_who_borrow_that_model_and_from_nobody_else() {
+fn reclaims_only_from_borrowers_of_same_device_model() {
     let mut world = two_models();
     set(&mut world, "nlp", "A100-80G", 2, None);
     let t4: Vec<RunId> = (0..4)
@@ -157,7 +157,7 @@ fn an_owner_takes_its_model_back_from_those_who_borrow_that_model_and_from_nobod
 }
 
 #[test]
-fn an_owner_that_takes_any_model_takes_back_the_one_that_it_is_owed() {
+fn unconstrained_run_reclaims_its_guaranteed_device_model() {
     let mut world = two_models();
     set(&mut world, "nlp", "T4-16G", 4, None);
     set(&mut world, "vision", "A100-80G", 4, None);
@@ -174,7 +174,7 @@ fn an_owner_that_takes_any_model_takes_back_the_one_that_it_is_owed() {
 }
 
 #[test]
-fn above_what_is_guaranteed_over_all_models_nothing_is_taken_back_of_one() {
+fn does_not_reclaim_model_quota_beyond_pool_quota() {
     let mut world = two_models();
     world.quota("nlp", 2, None, None);
     world.quota("vision", 6, None, None);
@@ -188,17 +188,17 @@ fn above_what_is_guaranteed_over_all_models_nothing_is_taken_back_of_one() {
 }
 
 #[test]
-fn a_gang_is_of_one_model_where_quota_is_stated_by_model() {
+fn gang_uses_one_device_model_under_per_model_quotas() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),
         ("node-3", "2xT4-16G"),
     ]);
     set(&mut world, "nlp", "A100-80G", 2, None);
-    let refusal = world.refuse(submit(gang(3)));
+    let rejection = world.reject(submit(gang(3)));
     assert!(
-        refusal.message.contains("3 nodes are asked for"),
-        "{refusal:?}"
+        rejection.message.contains("3 nodes are asked for"),
+        "{rejection:?}"
     );
     let pair = world.submit_for(
         "nlp",
@@ -212,7 +212,7 @@ fn a_gang_is_of_one_model_where_quota_is_stated_by_model() {
 }
 
 #[test]
-fn apply_refuses_a_stale_plan_that_passes_a_limit_or_mixes_models() {
+fn apply_rejects_plan_that_exceeds_limit_or_mixes_models() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G,2xT4-16G")]);
     world.tenant("nlp");
     let mixed = world.submit_for("nlp", gpus(2));
@@ -233,7 +233,7 @@ fn apply_refuses_a_stale_plan_that_passes_a_limit_or_mixes_models() {
 }
 
 #[test]
-fn a_model_that_comes_back_under_another_name_leaves_its_lines_without_devices() {
+fn renamed_device_model_orphans_its_quota() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.tenant("nlp");
     world.accept(Command::SetQuota(model_quota(
@@ -254,23 +254,23 @@ fn a_model_that_comes_back_under_another_name_leaves_its_lines_without_devices()
         description: Box::new(renamed),
     }));
     let pool = pool_name("default");
-    let old = Meter::of_model(&pool, "A100-80G");
+    let old = QuotaDimension::for_model(&pool, "A100-80G");
     assert_eq!(world.state.used_on(&tenant_name("nlp"), old), 2_000);
     // What nobody has a line for is everybody's, and what was granted counts where it was.
     let after = world.submit_for("guests", gpus(2));
     assert_eq!(world.plan_and_place(), [after]);
     assert_eq!(models(&world, after), ["A100-SXM4-80G"; 2]);
-    let waits = world.submit_for("nlp", gpus(1));
-    let waiting = explain(&world.state, world.run(waits));
-    assert_eq!(waiting.tier, Tier::WaitingForCapacity, "{waiting:?}");
+    let queued = world.submit_for("nlp", gpus(1));
+    let waiting = explain(&world.state, world.run(queued));
+    assert_eq!(waiting.tier, WaitKind::WaitingForCapacity, "{waiting:?}");
     world.end(before, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.state.used_on(&tenant_name("nlp"), old), 0);
     // No new line for it; the old one can go.
-    let refusal = world.refuse(Command::SetQuota(model_quota(
+    let rejection = world.reject(Command::SetQuota(model_quota(
         "nlp", "A100-80G", 1, None, None,
     )));
     assert_eq!(
-        (refusal.message.as_str(), refusal.allowed.as_deref()),
+        (rejection.message.as_str(), rejection.allowed.as_deref()),
         (
             "pool default has no devices of model \"A100-80G\"",
             Some("A100-SXM4-80G")
@@ -280,11 +280,11 @@ fn a_model_that_comes_back_under_another_name_leaves_its_lines_without_devices()
         gpu_milli: None,
         ..model_quota("nlp", "A100-80G", 0, None, None)
     }));
-    assert!(!world.state.tenants().is_metered_by_model(&pool));
+    assert!(!world.state.tenants().has_model_quotas(&pool));
 }
 
 #[test]
-fn lines_of_models_that_could_never_be_kept_are_refused() {
+fn rejects_unsatisfiable_per_model_quotas() {
     let mut world = two_models();
     world.quota("nlp", 3, None, None);
     world.tenant("guests");
@@ -312,14 +312,14 @@ fn lines_of_models_that_could_never_be_kept_are_refused() {
         ),
     ];
     for (change, message) in table {
-        assert_eq!(world.refuse(Command::SetQuota(change)).message, message);
+        assert_eq!(world.reject(Command::SetQuota(change)).message, message);
     }
     world.quota("guests", 5, None, None);
-    let refusal = world.refuse(Command::SetQuota(model_quota(
+    let rejection = world.reject(Command::SetQuota(model_quota(
         "guests", "A100-80G", 3, None, None,
     )));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "a quota of 3 GPUs for guests is more than A100-80G in pool default can guarantee: it has 4, and 2 are guaranteed to others"
     );
     let audit = world.audit();
@@ -335,7 +335,7 @@ fn lines_of_models_that_could_never_be_kept_are_refused() {
 }
 
 #[test]
-fn a_line_below_what_is_in_use_stops_nobody_who_is_not_wanted_for_an_owner() {
+fn lowering_quota_below_usage_does_not_preempt() {
     let mut world = two_models();
     set(&mut world, "nlp", "A100-80G", 4, None);
     let run = world.submit_for("nlp", on("A100", gpus(4)));

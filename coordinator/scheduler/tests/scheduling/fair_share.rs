@@ -1,24 +1,24 @@
 //! Turns by what tenants held of late, beside what they hold now.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command, Entry, ParentChange};
 use coordinator_core::runs::EndKind;
 use coordinator_core::state::State;
 use coordinator_fixtures::*;
 use coordinator_scheduler::plan;
-use platform_spec::{MemberPhase, RunId, TenantName, WorkloadSpec};
+use platform_spec::{RankPhase, RunId, TenantName, WorkloadSpec};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 const HOUR_US: u64 = 3_600_000_000;
 
-fn recent(world: &World, tenant: &str) -> u64 {
+fn recent_usage(world: &World, tenant: &str) -> u64 {
     world
         .state
         .recent_milli(&tenant_name(tenant), &pool_name("default"))
 }
 
-fn weighted(world: &mut World, tenant: &str, parent: Option<&str>, weight: u32) {
+fn create_weighted_tenant(world: &mut World, tenant: &str, parent: Option<&str>, weight: u32) {
     world.accept(Command::CreateTenant(commands::CreateTenant {
         tenant: tenant_name(tenant),
         parent: parent.map(tenant_name),
@@ -27,7 +27,7 @@ fn weighted(world: &mut World, tenant: &str, parent: Option<&str>, weight: u32) 
 }
 
 /// A run of a tenant that holds one GPU for so long.
-fn used(world: &mut World, tenant: &str, hours: u64) {
+fn use_one_gpu(world: &mut World, tenant: &str, hours: u64) {
     let run = world.submit_for(tenant, gpus(1));
     assert_eq!(world.plan_and_place(), [run]);
     world.now_us += hours * HOUR_US;
@@ -35,7 +35,7 @@ fn used(world: &mut World, tenant: &str, hours: u64) {
 }
 
 /// Whose run goes first of two that wait for the same GPU, the other one's submitted second.
-fn first_of(world: &mut World, a: &str, b: &str) -> TenantName {
+fn first_scheduled(world: &mut World, a: &str, b: &str) -> TenantName {
     world.submit_for(a, gpus(1));
     world.submit_for(b, gpus(1));
     let placed = world.plan_and_place();
@@ -44,116 +44,128 @@ fn first_of(world: &mut World, a: &str, b: &str) -> TenantName {
 }
 
 #[test]
-fn of_two_equal_siblings_the_one_that_held_more_of_late_goes_second() {
+fn sibling_with_more_recent_usage_goes_second() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    used(&mut world, "ads", 3);
+    use_one_gpu(&mut world, "ads", 3);
     // Of a mean over the past, three hours of a half-life of a day: 1 - 2^(-3/24).
-    assert!(recent(&world, "ads").abs_diff(83) <= 1);
-    assert_eq!(recent(&world, "nlp"), 0);
-    assert_eq!(first_of(&mut world, "ads", "nlp"), tenant_name("nlp"));
+    assert!(recent_usage(&world, "ads").abs_diff(83) <= 1);
+    assert_eq!(recent_usage(&world, "nlp"), 0);
+    assert_eq!(
+        first_scheduled(&mut world, "ads", "nlp"),
+        tenant_name("nlp")
+    );
 }
 
 #[test]
-fn what_was_held_is_forgiven_with_time() {
+fn recent_usage_decays_over_time() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    used(&mut world, "ads", 6);
-    let before = recent(&world, "ads");
+    use_one_gpu(&mut world, "ads", 6);
+    let before = recent_usage(&world, "ads");
     world.now_us += 24 * HOUR_US;
     // Five hours today are more than six yesterday.
-    used(&mut world, "nlp", 5);
-    assert!(recent(&world, "ads") <= before / 2, "{before}");
-    assert_eq!(first_of(&mut world, "nlp", "ads"), tenant_name("ads"));
+    use_one_gpu(&mut world, "nlp", 5);
+    assert!(recent_usage(&world, "ads") <= before / 2, "{before}");
+    assert_eq!(
+        first_scheduled(&mut world, "nlp", "ads"),
+        tenant_name("ads")
+    );
 }
 
 #[test]
-fn a_half_life_of_zero_counts_the_present_alone_and_one_that_is_absurd_is_refused() {
+fn zero_half_life_ignores_history_and_out_of_range_is_rejected() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    used(&mut world, "ads", 3);
+    use_one_gpu(&mut world, "ads", 3);
     world.set_policy(|policy| policy.fair_share_half_life_ms = 0);
-    assert_eq!(recent(&world, "ads"), 0);
-    used(&mut world, "ads", 3);
-    assert_eq!(recent(&world, "ads"), 0);
+    assert_eq!(recent_usage(&world, "ads"), 0);
+    use_one_gpu(&mut world, "ads", 3);
+    assert_eq!(recent_usage(&world, "ads"), 0);
     assert_eq!(
-        first_of(&mut world, "ads", "nlp"),
+        first_scheduled(&mut world, "ads", "nlp"),
         tenant_name("ads"),
         "as they were submitted"
     );
     for half_life_ms in [1, 59_999, 366 * 24 * 3_600_000, u64::MAX] {
         let mut policy = world.state.policy().clone();
         policy.fair_share_half_life_ms = half_life_ms;
-        let refusal = world.refuse(Command::SetPolicy(commands::SetPolicy {
+        let rejection = world.reject(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }));
-        assert_eq!(refusal.kind, RefusalKind::Invalid, "{half_life_ms}");
+        assert_eq!(rejection.kind, RejectionKind::Invalid, "{half_life_ms}");
     }
     // Turned on again, what is held has no past.
     world.set_policy(|policy| policy.fair_share_half_life_ms = 3_600_000);
-    assert_eq!(recent(&world, "ads"), 0);
+    assert_eq!(recent_usage(&world, "ads"), 0);
     world.now_us += HOUR_US;
     world.accept(Command::Tick);
-    assert!(recent(&world, "ads").abs_diff(500) <= 1);
+    assert!(recent_usage(&world, "ads").abs_diff(500) <= 1);
 }
 
 #[test]
-fn a_change_of_the_half_life_does_not_rewrite_the_past() {
+fn half_life_change_is_not_retroactive() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    used(&mut world, "ads", 24);
+    use_one_gpu(&mut world, "ads", 24);
     world.now_us += 24 * HOUR_US;
     world.accept(Command::Tick);
-    let before = recent(&world, "ads");
+    let before = recent_usage(&world, "ads");
     assert!(before.abs_diff(250) <= 1, "a quarter: {before}");
     world.set_policy(|policy| policy.fair_share_half_life_ms = 3_600_000);
-    assert!(recent(&world, "ads").abs_diff(before) <= 1);
+    assert!(recent_usage(&world, "ads").abs_diff(before) <= 1);
     world.now_us += HOUR_US;
     world.accept(Command::Tick);
-    assert!(recent(&world, "ads").abs_diff(before / 2) <= 1);
+    assert!(recent_usage(&world, "ads").abs_diff(before / 2) <= 1);
 }
 
 #[test]
-fn what_is_guaranteed_goes_before_what_would_be_borrowed_whatever_was_held() {
+fn guaranteed_run_precedes_borrower_regardless_of_recent_usage() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.quota("nlp", 1, None, None);
     for _ in 0..5 {
-        used(&mut world, "nlp", 24);
+        use_one_gpu(&mut world, "nlp", 24);
     }
-    assert_eq!(first_of(&mut world, "guests", "nlp"), tenant_name("nlp"));
+    assert_eq!(
+        first_scheduled(&mut world, "guests", "nlp"),
+        tenant_name("nlp")
+    );
 }
 
 #[test]
-fn what_a_team_held_counts_for_its_department_and_moves_with_it() {
+fn child_usage_counts_for_parent_and_follows_reparenting() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for department in ["research", "product"] {
-        weighted(&mut world, department, None, 1);
+        create_weighted_tenant(&mut world, department, None, 1);
     }
-    weighted(&mut world, "nlp", Some("research"), 1);
-    weighted(&mut world, "speech", Some("research"), 1);
-    used(&mut world, "nlp", 6);
-    used(&mut world, "speech", 2);
-    let (nlp, speech) = (recent(&world, "nlp"), recent(&world, "speech"));
-    assert!(recent(&world, "research").abs_diff(nlp + speech) <= 1);
+    create_weighted_tenant(&mut world, "nlp", Some("research"), 1);
+    create_weighted_tenant(&mut world, "speech", Some("research"), 1);
+    use_one_gpu(&mut world, "nlp", 6);
+    use_one_gpu(&mut world, "speech", 2);
+    let (nlp, speech) = (recent_usage(&world, "nlp"), recent_usage(&world, "speech"));
+    assert!(recent_usage(&world, "research").abs_diff(nlp + speech) <= 1);
     world.accept(Command::SetTenant(commands::SetTenant {
         tenant: tenant_name("nlp"),
         parent: ParentChange::Under(tenant_name("product")),
         weight: None,
     }));
-    assert!(recent(&world, "research").abs_diff(speech) <= 1);
-    assert!(recent(&world, "product").abs_diff(nlp) <= 1);
-    assert_eq!(recent(&world, "nlp"), nlp);
+    assert!(recent_usage(&world, "research").abs_diff(speech) <= 1);
+    assert!(recent_usage(&world, "product").abs_diff(nlp) <= 1);
+    assert_eq!(recent_usage(&world, "nlp"), nlp);
 }
 
 #[test]
-fn a_snapshot_keeps_what_was_held() {
+fn snapshot_preserves_recent_usage() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    used(&mut world, "ads", 3);
+    use_one_gpu(&mut world, "ads", 3);
     let stored = rmp_serde::to_vec_named(&world.state).expect("a state encodes");
-    let read: State = rmp_serde::from_slice(&stored).expect("a state reads");
-    assert_eq!(read, world.state);
-    assert!(recent(&world, "ads") > 80);
-    assert_eq!(plan(&read, world.now_us), plan(&world.state, world.now_us));
+    let restored: State = rmp_serde::from_slice(&stored).expect("a state reads");
+    assert_eq!(restored, world.state);
+    assert!(recent_usage(&world, "ads") > 80);
+    assert_eq!(
+        plan(&restored, world.now_us),
+        plan(&world.state, world.now_us)
+    );
 }
 
 /// Teams whose runs wait whenever they demand anything, on a few GPUs; what each has had.
-struct Teams {
+struct FairShareSim {
     world: World,
     names: Vec<String>,
     /// How long the next runs take, in turn.
@@ -161,30 +173,30 @@ struct Teams {
     started: usize,
     ends: BTreeMap<(u64, RunId), usize>,
     /// GPU-hours that each team's runs took, by where they started.
-    had: Vec<u64>,
+    gpu_hours: Vec<u64>,
     /// When a run of each team started last.
-    last_us: Vec<u64>,
+    last_start_us: Vec<u64>,
     /// The longest that each waited between two starts while it demanded.
-    longest_us: Vec<u64>,
+    max_wait_us: Vec<u64>,
 }
 
-impl Teams {
+impl FairShareSim {
     fn new(devices: &str, weights: &[u32], hours: &[u64]) -> Self {
         let mut world = World::with_nodes(&[("node-1", devices)]);
         let names: Vec<String> = (0..weights.len())
             .map(|number| format!("team-{number}"))
             .collect();
         for (name, weight) in names.iter().zip(weights) {
-            weighted(&mut world, name, None, *weight);
+            create_weighted_tenant(&mut world, name, None, *weight);
         }
         Self {
             world,
             hours: hours.to_vec(),
             started: 0,
             ends: BTreeMap::new(),
-            had: vec![0; names.len()],
-            last_us: vec![0; names.len()],
-            longest_us: vec![0; names.len()],
+            gpu_hours: vec![0; names.len()],
+            last_start_us: vec![0; names.len()],
+            max_wait_us: vec![0; names.len()],
             names,
         }
     }
@@ -210,12 +222,12 @@ impl Teams {
     }
 
     /// Plays on for so long, with demand of these teams that never ends.
-    fn play(&mut self, hours: u64, demanding: &[usize]) {
-        self.had.fill(0);
-        self.longest_us.fill(0);
+    fn simulate(&mut self, hours: u64, demanding: &[usize]) {
+        self.gpu_hours.fill(0);
+        self.max_wait_us.fill(0);
         let until_us = self.world.now_us + hours * HOUR_US;
         for team in demanding {
-            self.last_us[*team] = self.world.now_us;
+            self.last_start_us[*team] = self.world.now_us;
             for _ in 0..4 {
                 self.submit(*team);
             }
@@ -226,23 +238,23 @@ impl Teams {
             self.apply(Command::Place(commands::Place { placements }));
             for run in placed {
                 let tenant = self.world.run(run).tenant.clone();
-                let of_team = |name: &String| name == tenant.as_str();
-                let team = self.names.iter().position(of_team).expect("a team");
-                let takes = self.hours[self.started % self.hours.len()];
+                let is_team = |name: &String| name == tenant.as_str();
+                let team = self.names.iter().position(is_team).expect("a team");
+                let duration_hours = self.hours[self.started % self.hours.len()];
                 self.started += 1;
-                let end_us = self.world.now_us + takes * HOUR_US;
+                let end_us = self.world.now_us + duration_hours * HOUR_US;
                 self.ends.insert((end_us, run), team);
-                self.had[team] += takes;
-                let waited_us = self.world.now_us - self.last_us[team];
-                self.longest_us[team] = self.longest_us[team].max(waited_us);
-                self.last_us[team] = self.world.now_us;
+                self.gpu_hours[team] += duration_hours;
+                let waited_us = self.world.now_us - self.last_start_us[team];
+                self.max_wait_us[team] = self.max_wait_us[team].max(waited_us);
+                self.last_start_us[team] = self.world.now_us;
                 if demanding.contains(&team) {
                     self.submit(team);
                 }
             }
             let ((at_us, run), _) = self.ends.pop_first().expect("something runs");
             self.world.now_us = at_us;
-            let (node, mut report) = self.world.report_of(run, 0, MemberPhase::Ended);
+            let (node, mut report) = self.world.build_report(run, 0, RankPhase::Ended);
             report.end = Some(end(EndKind::Exited { code: 0 }));
             self.apply(Command::Report(commands::Report {
                 node,
@@ -250,22 +262,22 @@ impl Teams {
             }));
         }
         for team in demanding {
-            let waited_us = self.world.now_us.saturating_sub(self.last_us[*team]);
-            self.longest_us[*team] = self.longest_us[*team].max(waited_us);
+            let waited_us = self.world.now_us.saturating_sub(self.last_start_us[*team]);
+            self.max_wait_us[*team] = self.max_wait_us[*team].max(waited_us);
         }
         assert_eq!(self.world.state.violations(), []);
     }
 
     /// Whether each has had the part of the whole that its weight is of the weights, within so many
     /// hundredths of the whole.
-    fn check(&self, weights: &[u32], hundredths: u64) -> Result<(), TestCaseError> {
-        let (all, total): (u64, u32) = (self.had.iter().sum(), weights.iter().sum());
-        for (had, weight) in self.had.iter().zip(weights) {
-            let due = all * u64::from(*weight) / u64::from(total);
+    fn check_shares(&self, weights: &[u32], tolerance_percent: u64) -> Result<(), TestCaseError> {
+        let (all, total): (u64, u32) = (self.gpu_hours.iter().sum(), weights.iter().sum());
+        for (gpu_hours, weight) in self.gpu_hours.iter().zip(weights) {
+            let expected = all * u64::from(*weight) / u64::from(total);
             prop_assert!(
-                had.abs_diff(due) * 100 <= all * hundredths,
-                "{had} of {all}, due {due}: {:?} at {weights:?}",
-                self.had
+                gpu_hours.abs_diff(expected) * 100 <= all * tolerance_percent,
+                "{gpu_hours} of {all}, due {expected}: {:?} at {weights:?}",
+                self.gpu_hours
             );
         }
         Ok(())
@@ -275,33 +287,33 @@ impl Teams {
 const DAY: u64 = 24;
 
 #[test]
-fn weights_of_two_to_one_have_two_thirds_and_a_third_of_three_devices_and_of_four() {
+fn two_to_one_weights_give_two_to_one_gpu_time() {
     for devices in ["3xA100-80G", "4xA100-80G"] {
-        let mut teams = Teams::new(devices, &[2, 1], &[3]);
-        teams.play(30 * DAY, &[0, 1]);
-        teams.check(&[2, 1], 2).expect("their parts");
+        let mut teams = FairShareSim::new(devices, &[2, 1], &[3]);
+        teams.simulate(30 * DAY, &[0, 1]);
+        teams.check_shares(&[2, 1], 2).expect("their parts");
     }
 }
 
 #[test]
-fn an_idle_tenant_catches_up_for_less_than_a_half_life_and_then_has_its_part() {
-    let mut teams = Teams::new("4xA100-80G", &[1, 1], &[2]);
-    teams.play(30 * DAY, &[0]);
+fn idle_tenant_catches_up_within_one_half_life() {
+    let mut teams = FairShareSim::new("4xA100-80G", &[1, 1], &[2]);
+    teams.simulate(30 * DAY, &[0]);
     // All of its past is another's. It has the more of what comes free until they are even by what
     // counts, and the other has started again within a half-life.
-    teams.play(2 * DAY, &[0, 1]);
+    teams.simulate(2 * DAY, &[0, 1]);
     assert!(
-        teams.longest_us[0] <= DAY * HOUR_US,
+        teams.max_wait_us[0] <= DAY * HOUR_US,
         "{:?}",
-        teams.longest_us
+        teams.max_wait_us
     );
     assert!(
-        teams.had[1] * 10 <= teams.had.iter().sum::<u64>() * 8,
+        teams.gpu_hours[1] * 10 <= teams.gpu_hours.iter().sum::<u64>() * 8,
         "{:?}",
-        teams.had
+        teams.gpu_hours
     );
-    teams.play(14 * DAY, &[0, 1]);
-    teams.check(&[1, 1], 4).expect("equal parts");
+    teams.simulate(14 * DAY, &[0, 1]);
+    teams.check_shares(&[1, 1], 4).expect("equal parts");
 }
 
 proptest! {
@@ -315,24 +327,24 @@ proptest! {
     /// waiting come to the part of the whole that their weights are of all. None waits for longer than
     /// what it had alone takes to decay to its part, and two of the longest runs.
     #[test]
-    fn shares_come_to_the_weights_and_nobody_starves(
+    fn shares_converge_to_weights_without_starvation(
         weights in prop::collection::vec(1..5_u32, 2..4),
         hours in prop::collection::vec(1..9_u64, 1..7),
         burst_days in 0..8_u64,
     ) {
-        let mut teams = Teams::new("4xA100-80G", &weights, &hours);
+        let mut teams = FairShareSim::new("4xA100-80G", &weights, &hours);
         let all: Vec<usize> = (0..weights.len()).collect();
         if burst_days > 0 {
-            teams.play(burst_days * DAY, &[0]);
+            teams.simulate(burst_days * DAY, &[0]);
         }
-        teams.play(5 * DAY, &all);
+        teams.simulate(5 * DAY, &all);
         let total: u32 = weights.iter().sum();
-        for (waited_us, weight) in teams.longest_us.iter().zip(&weights) {
+        for (waited_us, weight) in teams.max_wait_us.iter().zip(&weights) {
             let half_lives = (f64::from(total) / f64::from(*weight)).log2();
             let bound_us = ((half_lives * DAY as f64 + 2.0 * 8.0) * HOUR_US as f64) as u64;
             prop_assert!(*waited_us <= bound_us, "{waited_us} of {bound_us}: {weights:?}");
         }
-        teams.play(30 * DAY, &all);
-        teams.check(&weights, 4)?;
+        teams.simulate(30 * DAY, &all);
+        teams.check_shares(&weights, 4)?;
     }
 }

@@ -22,8 +22,8 @@ fn lent_to_guests() -> (World, Vec<RunId>) {
     (world, guests)
 }
 
-fn make_way(world: &mut World) -> usize {
-    let mut given = 0;
+fn preempt_until_stable(world: &mut World) -> usize {
+    let mut preempted = 0;
     loop {
         let stopped = world.plan_and_preempt();
         for run in &stopped {
@@ -31,31 +31,42 @@ fn make_way(world: &mut World) -> usize {
         }
         world.plan_and_place();
         if stopped.is_empty() {
-            return given;
+            return preempted;
         }
-        given += stopped.len();
+        preempted += stopped.len();
         world.now_us += MINUTE_US;
     }
 }
 
-fn held(world: &World, tenant: &str) -> u64 {
+fn used_gpus(world: &World, tenant: &str) -> u64 {
     let pool = pool_name("default");
     world.state.used_milli(&tenant_name(tenant), &pool) / 1000
 }
 
 #[test]
-fn who_has_less_of_what_is_lent_gets_its_part_and_nobody_takes_it_back() {
+fn preemption_equalizes_borrowing_and_then_stops() {
     let (mut world, _) = lent_to_guests();
     for _ in 0..8 {
         world.submit_for("vision", gpus(1));
     }
-    assert_eq!(make_way(&mut world), 4, "half of what both borrow");
-    assert_eq!((held(&world, "guests"), held(&world, "vision")), (4, 4));
-    assert_eq!(make_way(&mut world), 0, "guests wait, and have their part");
+    assert_eq!(
+        preempt_until_stable(&mut world),
+        4,
+        "half of what both borrow"
+    );
+    assert_eq!(
+        (used_gpus(&world, "guests"), used_gpus(&world, "vision")),
+        (4, 4)
+    );
+    assert_eq!(
+        preempt_until_stable(&mut world),
+        0,
+        "guests wait, and have their part"
+    );
 }
 
 #[test]
-fn what_is_lent_is_shared_by_weight() {
+fn borrowed_gpus_are_shared_by_weight() {
     let (mut world, _) = lent_to_guests();
     world.accept(Command::SetTenant(commands::SetTenant {
         tenant: tenant_name("vision"),
@@ -65,14 +76,17 @@ fn what_is_lent_is_shared_by_weight() {
     for _ in 0..8 {
         world.submit_for("vision", gpus(1));
     }
-    make_way(&mut world);
-    assert_eq!((held(&world, "guests"), held(&world, "vision")), (2, 6));
+    preempt_until_stable(&mut world);
+    assert_eq!(
+        (used_gpus(&world, "guests"), used_gpus(&world, "vision")),
+        (2, 6)
+    );
 }
 
 #[test]
-fn who_is_owed_its_quota_goes_before_who_lacks_a_part_of_what_is_lent() {
+fn quota_reclaim_precedes_fair_share_preemption() {
     let (mut world, guests) = lent_to_guests();
-    let lacking = world.submit_for("vision", gpus(1));
+    let underserved = world.submit_for("vision", gpus(1));
     let owner = world.submit_for("nlp", gpus(2));
     let stopped = world.plan_and_preempt();
     assert_eq!(stopped.len(), 2);
@@ -85,11 +99,16 @@ fn who_is_owed_its_quota_goes_before_who_lacks_a_part_of_what_is_lent() {
         panic!("one more for vision, not {next:?} of {guests:?}");
     };
     let reason = world.attempt(*next).stopping.clone();
-    assert_eq!(reason, Some(StopReason::FairShare { claimant: lacking }));
+    assert_eq!(
+        reason,
+        Some(StopReason::FairShare {
+            claimant: underserved
+        })
+    );
 }
 
 #[test]
-fn where_nobody_has_a_quota_nobody_is_stopped_for_another_tenant() {
+fn no_cross_tenant_preemption_without_quotas() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     for _ in 0..2 {
         world.submit_for("guests", gpus(1));
@@ -101,7 +120,7 @@ fn where_nobody_has_a_quota_nobody_is_stopped_for_another_tenant() {
 }
 
 #[test]
-fn time_is_shared_where_those_go_first_that_have_had_the_least() {
+fn least_attained_pool_time_slices_runs() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, None);
     let long = world.submit(gpus(1));
@@ -112,7 +131,7 @@ fn time_is_shared_where_those_go_first_that_have_had_the_least() {
     let plan = coordinator_scheduler::plan(&world.state, world.now_us);
     assert!(plan.is_empty(), "both are in the first level: {plan:?}");
     let at_us = plan
-        .again_at_us
+        .replan_at_us
         .expect("a plan is due when it has passed the level");
     assert_eq!(at_us, placed_us + 3_200 * 1_000_000);
     world.now_us = at_us;
@@ -129,7 +148,7 @@ fn time_is_shared_where_those_go_first_that_have_had_the_least() {
 }
 
 #[test]
-fn time_is_shared_neither_in_other_pools_nor_with_another_priority() {
+fn time_slicing_requires_least_attained_order_and_equal_priority() {
     for (order, priority) in [
         (PoolOrder::Fifo, 0),
         (PoolOrder::ShortestPredicted, 0),
@@ -149,15 +168,15 @@ fn time_is_shared_neither_in_other_pools_nor_with_another_priority() {
 }
 
 #[test]
-fn who_has_waited_for_the_age_bound_is_not_stopped_for_less_attained_time() {
+fn run_past_age_bound_is_exempt_from_time_slicing() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, Some(HOUR_US / 1000));
     let first = world.submit(gpus(1));
     world.plan_and_place();
-    let patient = world.submit(gpus(1));
+    let aged = world.submit(gpus(1));
     world.now_us += 2 * HOUR_US;
     world.end(first, 0, EndKind::Exited { code: 0 });
-    assert_eq!(world.plan_and_place(), [patient]);
+    assert_eq!(world.plan_and_place(), [aged]);
     world.now_us += 10 * HOUR_US;
     world.submit(gpus(1));
     assert_eq!(world.plan_and_preempt(), []);

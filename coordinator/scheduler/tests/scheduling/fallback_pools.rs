@@ -3,7 +3,7 @@
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain, pool_with_room};
+use coordinator_scheduler::explain::{WaitKind, explain, pool_with_room};
 use platform_spec::{RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
@@ -25,7 +25,7 @@ fn world() -> World {
     world
 }
 
-fn line(world: &mut World, tenant: &str, pool: &str, gpus: u64, limit: Option<u64>) {
+fn set_quota(world: &mut World, tenant: &str, pool: &str, gpus: u64, limit: Option<u64>) {
     world.tenant(tenant);
     world.accept(Command::SetQuota(QuotaChange {
         pool: pool_name(pool),
@@ -38,7 +38,7 @@ fn pool_of(world: &World, run: RunId) -> &str {
 }
 
 #[test]
-fn a_run_starts_in_the_first_of_its_pools_that_has_room() {
+fn run_starts_in_first_pool_with_capacity() {
     let mut world = world();
     let runs: Vec<RunId> = (0..5)
         .map(|_| world.submit(in_pools(&["t4", "a100"], gpus(1))))
@@ -58,7 +58,7 @@ fn a_run_starts_in_the_first_of_its_pools_that_has_room() {
 }
 
 #[test]
-fn who_names_a_pool_first_goes_before_those_who_fall_back_on_it() {
+fn primary_pool_runs_precede_fallback_runs() {
     let mut world = world();
     let holder = world.submit(in_pools(&["a100"], gpus(2)));
     world.plan_and_place();
@@ -76,10 +76,10 @@ fn who_names_a_pool_first_goes_before_those_who_fall_back_on_it() {
 }
 
 #[test]
-fn quota_and_limits_are_those_of_the_pool_in_which_it_would_start() {
+fn quota_and_limits_apply_per_candidate_pool() {
     let mut world = world();
-    line(&mut world, "nlp", "a100", 0, Some(0));
-    line(&mut world, "nlp", "t4", 1, Some(1));
+    set_quota(&mut world, "nlp", "a100", 0, Some(0));
+    set_quota(&mut world, "nlp", "t4", 1, Some(1));
     let both = in_pools(&["a100", "t4"], gpus(1));
     let first = world.submit_for("nlp", both.clone());
     assert_eq!(
@@ -87,13 +87,13 @@ fn quota_and_limits_are_those_of_the_pool_in_which_it_would_start() {
         Some(pool_name("t4")),
         "where it may have nothing it could never start"
     );
-    line(&mut world, "nlp", "a100", 0, Some(1));
+    set_quota(&mut world, "nlp", "a100", 0, Some(1));
     let runs = [first, world.submit_for("nlp", both.clone())];
     let third = world.submit_for("nlp", both);
     assert_eq!(world.plan_and_place().len(), 2);
     assert_eq!(runs.map(|run| pool_of(&world, run)), ["t4", "a100"]);
     let waiting = explain(&world.state, world.run(third));
-    assert_eq!(waiting.tier, Tier::OverLimit);
+    assert_eq!(waiting.tier, WaitKind::OverLimit);
     assert_eq!(
         (waiting.summary.as_str(), waiting.reasons.as_slice()),
         (
@@ -107,9 +107,9 @@ fn quota_and_limits_are_those_of_the_pool_in_which_it_would_start() {
 }
 
 #[test]
-fn nobody_is_stopped_for_a_run_that_has_room_in_a_later_pool() {
+fn no_preemption_when_fallback_pool_has_capacity() {
     let mut world = world();
-    line(&mut world, "nlp", "a100", 2, None);
+    set_quota(&mut world, "nlp", "a100", 2, None);
     let borrower = world.submit_for("guests", in_pools(&["a100"], gpus(2)));
     world.plan_and_place();
     world.now_us += MINUTE_US;
@@ -121,10 +121,10 @@ fn nobody_is_stopped_for_a_run_that_has_room_in_a_later_pool() {
 }
 
 #[test]
-fn a_run_takes_back_in_its_first_pool_alone_and_waits_there_for_who_gives_way() {
+fn run_reclaims_only_in_primary_pool_and_waits_for_victims() {
     let mut world = world();
     for pool in ["a100", "t4"] {
-        line(&mut world, "nlp", pool, 2, None);
+        set_quota(&mut world, "nlp", pool, 2, None);
     }
     let [in_a100, in_t4] = ["a100", "t4"].map(|pool| {
         let run = world.submit_for("guests", in_pools(&[pool], gpus(2)));
@@ -139,7 +139,7 @@ fn a_run_takes_back_in_its_first_pool_alone_and_waits_there_for_who_gives_way() 
     world.end(in_a100, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), []);
     let waiting = explain(&world.state, world.run(owner));
-    assert_eq!(waiting.tier, Tier::WaitingForPreempted);
+    assert_eq!(waiting.tier, WaitKind::WaitingForPreempted);
     assert_eq!(
         waiting.reasons,
         ["they make room in pool t4, and it starts in no other meanwhile"]
@@ -150,46 +150,46 @@ fn a_run_takes_back_in_its_first_pool_alone_and_waits_there_for_who_gives_way() 
 }
 
 #[test]
-fn who_was_stopped_in_a_later_pool_may_start_again_in_any() {
+fn run_preempted_in_fallback_pool_restarts_in_any_pool() {
     let mut world = world();
-    line(&mut world, "nlp", "t4", 2, None);
+    set_quota(&mut world, "nlp", "t4", 2, None);
     let holder = world.submit_for("vision", in_pools(&["a100"], gpus(2)));
     world.plan_and_place();
-    let moves = world.submit_for("guests", in_pools(&["a100", "t4"], gpus(2)));
+    let migrating = world.submit_for("guests", in_pools(&["a100", "t4"], gpus(2)));
     world.plan_and_place();
-    assert_eq!(pool_of(&world, moves), "t4");
+    assert_eq!(pool_of(&world, migrating), "t4");
     world.now_us += MINUTE_US;
     let owner = world.submit_for("nlp", in_pools(&["t4"], gpus(2)));
-    assert_eq!(world.plan_and_preempt(), [moves]);
-    world.end(moves, 0, EndKind::Stopped);
+    assert_eq!(world.plan_and_preempt(), [migrating]);
+    world.end(migrating, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [owner]);
     world.end(holder, 0, EndKind::Exited { code: 0 });
-    assert_eq!(world.plan_and_place(), [moves]);
-    assert_eq!(pool_of(&world, moves), "a100");
+    assert_eq!(world.plan_and_place(), [migrating]);
+    assert_eq!(pool_of(&world, migrating), "a100");
     let pools: Vec<Option<&str>> = world
-        .run(moves)
+        .run(migrating)
         .attempts
         .iter()
-        .map(|attempt| Some(world.run(moves).pool_of(attempt)?.as_str()))
+        .map(|attempt| Some(world.run(migrating).pool_of(attempt)?.as_str()))
         .collect();
     assert_eq!(pools, [Some("t4"), Some("a100")]);
 }
 
 #[test]
-fn each_pool_says_why_it_does_not_start_there() {
+fn explanation_gives_a_reason_per_pool() {
     let mut world = world();
     world.submit(in_pools(&["a100"], gpus(2)));
     world.submit(in_pools(&["t4"], gpus(2)));
     world.plan_and_place();
     let run = world.submit(in_pools(&["a100", "t4"], gpus(1)));
-    let told = |world: &World| {
+    let explanation = |world: &World| {
         let waiting = explain(&world.state, world.run(run));
         (waiting.tier, waiting.summary, waiting.reasons.join("; "))
     };
     assert_eq!(
-        told(&world),
+        explanation(&world),
         (
-            Tier::WaitingForCapacity,
+            WaitKind::WaitingForCapacity,
             "no node of pool a100 has room for 1 GPU now".to_owned(),
             "1 of 1 nodes: GPUs exhausted; pool t4: 1 of 1 nodes: GPUs exhausted".to_owned()
         )
@@ -198,9 +198,9 @@ fn each_pool_says_why_it_does_not_start_there() {
     assert_eq!(pool_with_room(&world.state, &spec, &tenant), None);
     world.join(describe("spare", "t4", "T4-16G"));
     assert_eq!(
-        told(&world),
+        explanation(&world),
         (
-            Tier::NextPlan,
+            WaitKind::NextPlan,
             "room is free in pool t4; the next plan places it there, after the runs ahead"
                 .to_owned(),
             "no node of pool a100 has room for 1 GPU now; 1 of 1 nodes: GPUs exhausted".to_owned()
@@ -213,7 +213,7 @@ fn each_pool_says_why_it_does_not_start_there() {
 }
 
 #[test]
-fn a_pool_that_loses_its_nodes_while_a_run_waits_is_passed_over() {
+fn pool_without_ready_nodes_is_skipped() {
     let mut world = world();
     let holder = world.submit(in_pools(&["t4"], gpus(2)));
     world.plan_and_place();
@@ -231,7 +231,7 @@ fn a_pool_that_loses_its_nodes_while_a_run_waits_is_passed_over() {
 }
 
 #[test]
-fn what_a_plan_places_in_other_pools_counts_against_a_models_sum() {
+fn model_memory_cap_counts_placements_across_pools() {
     let mut world = world();
     world.set_policy(|policy| {
         policy.gpu_memory_cap_sums_mib = [("bert".to_owned(), 25_000)].into();

@@ -19,11 +19,11 @@ mod topology;
 mod victim_selection;
 
 use coordinator_core::commands::{self, Command, QuotaChange};
-use coordinator_core::placement::MemberPlacement;
+use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
-use coordinator_scheduler::{MOST_LINES_REFUSED, MOST_PLACEMENTS, Plan, Planner, plan};
+use coordinator_scheduler::explain::{WaitKind, explain};
+use coordinator_scheduler::{MAX_BLOCKED_QUEUES, MAX_PLACEMENTS, Plan, Planner, plan};
 use platform_spec::{RunId, WorkloadSpec};
 
 fn priority(priority: i32, spec: WorkloadSpec) -> WorkloadSpec {
@@ -31,7 +31,7 @@ fn priority(priority: i32, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn higher_priority_goes_first_then_the_order_of_submission() {
+fn orders_by_priority_then_submission() {
     let mut world = World::with_nodes(&[("node-1", "3xA100-80G")]);
     let low = world.submit(priority(-5, gpus(1)));
     let first = world.submit(gpus(1));
@@ -43,7 +43,7 @@ fn higher_priority_goes_first_then_the_order_of_submission() {
 }
 
 #[test]
-fn smaller_runs_pass_one_that_does_not_fit() {
+fn smaller_runs_overtake_run_that_does_not_fit() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     let holder = world.submit(gpus(2));
     world.plan_and_place();
@@ -57,7 +57,7 @@ fn smaller_runs_pass_one_that_does_not_fit() {
 }
 
 #[test]
-fn a_quota_stops_its_tenant_and_nobody_else() {
+fn limit_blocks_only_its_own_tenant() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     let first = world.submit_for("nlp", gpus(1));
     world.accept(Command::SetQuota(QuotaChange {
@@ -75,14 +75,14 @@ fn a_quota_stops_its_tenant_and_nobody_else() {
 }
 
 #[test]
-fn a_gang_is_placed_on_distinct_nodes_or_not_at_all() {
+fn gang_is_placed_on_distinct_nodes_or_not_at_all() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "A100-80G")]);
     let holder = world.submit(gpus(1));
     world.place_on(holder, &[("node-2", &[0])]);
     let pair = world.submit(gang(2));
     assert!(plan(&world.state, world.now_us).is_empty());
     let waiting = explain(&world.state, world.run(pair));
-    assert_eq!(waiting.tier, Tier::WaitingForGang);
+    assert_eq!(waiting.tier, WaitKind::WaitingForGang);
     assert_eq!(
         waiting.summary,
         "1 of the 2 nodes it needs at once have room"
@@ -99,7 +99,7 @@ fn a_gang_is_placed_on_distinct_nodes_or_not_at_all() {
 }
 
 #[test]
-fn fractions_pack_onto_the_fullest_device_that_holds_them() {
+fn fractions_pack_onto_fullest_device_that_fits() {
     let mut world = World::with_nodes(&[("node-1", "3xA100-80G")]);
     let (third, half) = (world.submit(share(300)), world.submit(share(600)));
     world.place_on(third, &[("node-1", &[1])]);
@@ -108,14 +108,18 @@ fn fractions_pack_onto_the_fullest_device_that_holds_them() {
     let then = world.submit(share(500));
     let whole = world.submit(gpus(1));
     assert_eq!(world.plan_and_place(), [next, then, whole]);
-    let on = |run| world.attempt(run).members[0].devices[0].device.clone();
-    assert_eq!(on(next), device("node-1", 2));
-    assert_eq!(on(then), device("node-1", 1));
-    assert_eq!(on(whole), device("node-1", 0), "a whole one was kept free");
+    let device_of = |run| world.attempt(run).members[0].devices[0].device.clone();
+    assert_eq!(device_of(next), device("node-1", 2));
+    assert_eq!(device_of(then), device("node-1", 1));
+    assert_eq!(
+        device_of(whole),
+        device("node-1", 0),
+        "a whole one was kept free"
+    );
 }
 
 #[test]
-fn small_runs_fill_the_fullest_node_and_leave_whole_nodes_to_large_ones() {
+fn small_runs_pack_onto_fullest_node() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G"), ("node-2", "4xA100-80G")]);
     let first = world.submit(gpus(1));
     world.place_on(first, &[("node-2", &[0])]);
@@ -126,7 +130,7 @@ fn small_runs_fill_the_fullest_node_and_leave_whole_nodes_to_large_ones() {
 }
 
 #[test]
-fn model_and_memory_choose_the_devices() {
+fn selects_devices_by_model_and_memory() {
     let mut world = World::with_nodes(&[("node-1", "T4-16G,A100-80G,A100-40G")]);
     let large = world.submit(WorkloadSpec {
         gpu_memory_mib: Some(50_000),
@@ -137,16 +141,16 @@ fn model_and_memory_choose_the_devices() {
         ..gpus(1)
     });
     world.plan_and_place();
-    let on = |run| world.attempt(run).members[0].devices[0].device.clone();
-    assert_eq!(on(large), device("node-1", 1));
-    assert_eq!(on(named), device("node-1", 2));
-    let of_the_family = world.submit(WorkloadSpec {
+    let device_of = |run| world.attempt(run).members[0].devices[0].device.clone();
+    assert_eq!(device_of(large), device("node-1", 1));
+    assert_eq!(device_of(named), device("node-1", 2));
+    let by_family = world.submit(WorkloadSpec {
         gpu_model: Some("t4".to_owned()),
         ..gpus(1)
     });
     world.plan_and_place();
     assert_eq!(
-        world.attempt(of_the_family).members[0].devices[0].device,
+        world.attempt(by_family).members[0].devices[0].device,
         device("node-1", 0)
     );
 }
@@ -167,18 +171,18 @@ fn every_pool_has_its_own_queue() {
 }
 
 #[test]
-fn a_pass_over_two_thousand_equal_runs_looks_for_room_once_more_than_it_places() {
+fn identical_runs_cost_one_failed_search_per_pass() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for _ in 0..2_000 {
         world.submit(gpus(1));
     }
-    let (Plan { placements, .. }, looks) =
+    let (Plan { placements, .. }, searches) =
         Planner::default().plan_counted(&world.state, world.now_us);
-    assert_eq!((placements.len(), looks), (8, 9));
+    assert_eq!((placements.len(), searches), (8, 9));
 }
 
 #[test]
-fn a_long_queue_that_does_not_fit_hides_nobody_behind_it() {
+fn unplaceable_backlog_does_not_block_other_tenants() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let holder = world.submit(gpus(7));
     world.plan_and_place();
@@ -186,18 +190,18 @@ fn a_long_queue_that_does_not_fit_hides_nobody_behind_it() {
         world.submit_for("greedy", priority(10, gpus(2 + count % 7)));
     }
     let other = world.submit_for("modest", gpus(1));
-    let (Plan { placements, .. }, looks) =
+    let (Plan { placements, .. }, searches) =
         Planner::default().plan_counted(&world.state, world.now_us);
     assert_eq!(
         placements.iter().map(|p| p.run).collect::<Vec<_>>(),
         [other]
     );
-    assert_eq!(looks, 8);
+    assert_eq!(searches, 8);
     world.end(holder, 0, EndKind::Exited { code: 0 });
 }
 
 #[test]
-fn runs_over_their_quota_cost_the_others_nothing() {
+fn runs_over_limit_cost_no_placement_searches() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for _ in 0..600 {
         world.submit_for("capped", priority(10, gpus(1)));
@@ -211,32 +215,32 @@ fn runs_over_their_quota_cost_the_others_nothing() {
         lend_milli: None,
     }));
     let other = world.submit_for("free", gpus(6));
-    let (Plan { placements, .. }, looks) =
+    let (Plan { placements, .. }, searches) =
         Planner::default().plan_counted(&world.state, world.now_us);
     let runs: Vec<RunId> = placements.iter().map(|p| p.run).collect();
     assert_eq!(runs, [RunId(1), RunId(2), other]);
-    assert_eq!(looks, 3);
+    assert_eq!(searches, 3);
 }
 
 #[test]
-fn a_pass_gives_up_on_a_tenant_after_so_many_different_demands_that_found_no_room() {
+fn pass_skips_tenant_after_max_failed_shapes() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.submit(gpus(1));
     world.plan_and_place();
-    for memory in 1..=MOST_LINES_REFUSED as u64 {
+    for memory in 1..=MAX_BLOCKED_QUEUES as u64 {
         world.submit(WorkloadSpec {
             gpu_memory_mib: Some(memory),
             ..gpus(1)
         });
     }
     world.submit(gpus(0));
-    let (Plan { placements, .. }, looks) =
+    let (Plan { placements, .. }, searches) =
         Planner::default().plan_counted(&world.state, world.now_us);
-    assert_eq!((placements.len(), looks), (0, MOST_LINES_REFUSED));
+    assert_eq!((placements.len(), searches), (0, MAX_BLOCKED_QUEUES));
 }
 
 #[test]
-fn a_larger_gang_of_a_refused_shape_is_passed_over_and_a_smaller_one_is_not() {
+fn failed_gang_shape_is_skipped_but_smaller_gang_is_tried() {
     let mut world = World::with_nodes(&[
         ("node-1", "A100-80G"),
         ("node-2", "A100-80G"),
@@ -247,24 +251,27 @@ fn a_larger_gang_of_a_refused_shape_is_passed_over_and_a_smaller_one_is_not() {
     world.submit(gang(3));
     world.submit(gang(3));
     let pair = world.submit(gang(2));
-    let (Plan { placements, .. }, looks) =
+    let (Plan { placements, .. }, searches) =
         Planner::default().plan_counted(&world.state, world.now_us);
-    assert_eq!((placements[0].run, placements.len(), looks), (pair, 1, 2));
+    assert_eq!(
+        (placements[0].run, placements.len(), searches),
+        (pair, 1, 2)
+    );
     world.end(holder, 0, EndKind::Exited { code: 0 });
 }
 
 #[test]
-fn a_plan_is_no_longer_than_one_log_entry_may_be() {
+fn plan_is_capped_at_max_placements() {
     let mut world = World::with_nodes(&[("node-1", "")]);
-    for _ in 0..MOST_PLACEMENTS + 10 {
+    for _ in 0..MAX_PLACEMENTS + 10 {
         world.submit(gpus(0));
     }
-    assert_eq!(world.plan_and_place().len(), MOST_PLACEMENTS);
+    assert_eq!(world.plan_and_place().len(), MAX_PLACEMENTS);
     assert_eq!(world.plan_and_place().len(), 10);
 }
 
 #[test]
-fn a_plan_takes_no_device_twice_and_reads_only() {
+fn planning_is_read_only_and_assigns_each_device_once() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.submit(gpus(1));
     world.submit(gpus(1));
@@ -273,7 +280,7 @@ fn a_plan_takes_no_device_twice_and_reads_only() {
         .placements
         .into_iter()
         .flat_map(|placement| placement.members)
-        .flat_map(|MemberPlacement { devices, .. }| devices)
+        .flat_map(|RankPlacement { devices, .. }| devices)
         .collect();
     devices.sort();
     assert_eq!(devices, [device("node-1", 0), device("node-1", 1)]);
@@ -281,7 +288,7 @@ fn a_plan_takes_no_device_twice_and_reads_only() {
 }
 
 #[test]
-fn every_wait_is_explained_with_counts_of_nodes() {
+fn explains_waits_with_node_counts() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "T4-16G"),
@@ -295,7 +302,7 @@ fn every_wait_is_explained_with_counts_of_nodes() {
     world.plan_and_place();
     assert_eq!(
         explain(&world.state, world.run(holder)).tier,
-        Tier::NotWaiting
+        WaitKind::NotWaiting
     );
     let run = world.submit(WorkloadSpec {
         gpu_model: Some("A100-80G".to_owned()),
@@ -318,7 +325,10 @@ fn every_wait_is_explained_with_counts_of_nodes() {
     world.accept(Command::Uncordon(commands::Uncordon {
         node: node_name("node-3"),
     }));
-    assert_eq!(explain(&world.state, world.run(run)).tier, Tier::NextPlan);
+    assert_eq!(
+        explain(&world.state, world.run(run)).tier,
+        WaitKind::NextPlan
+    );
     for node in ["node-1", "node-2", "node-3"] {
         world.accept(Command::Cordon(commands::Cordon {
             node: node_name(node),
@@ -341,7 +351,7 @@ fn every_wait_is_explained_with_counts_of_nodes() {
         lend_milli: None,
     }));
     let waiting = explain(&world.state, world.run(run));
-    assert_eq!(waiting.tier, Tier::OverLimit);
+    assert_eq!(waiting.tier, WaitKind::OverLimit);
     assert_eq!(
         waiting.summary,
         "tenant default holds 2 of its limit of 2.5 GPUs in pool default, and this run asks for 1"

@@ -6,7 +6,7 @@ use coordinator_core::runs::EndKind;
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::Planner;
-use platform_spec::{MemberPhase, WorkloadSpec};
+use platform_spec::{RankPhase, WorkloadSpec};
 
 const RUNS: u64 = 50_000;
 
@@ -22,7 +22,7 @@ fn apply(state: &mut State, command: Command) -> Vec<Event> {
 }
 
 #[test]
-fn a_plan_looks_once_for_each_shape_however_many_runs_one_user_has() {
+fn plan_searches_once_per_shape_regardless_of_queue_length() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.tenant("modest");
     let held = world.submit(gpus(8));
@@ -53,11 +53,11 @@ fn a_plan_looks_once_for_each_shape_however_many_runs_one_user_has() {
     };
     // Full: each shape is looked at once.
     let mut planner = Planner::default();
-    let (plan, looks) = planner.plan_counted(&state, 1_000_000);
+    let (plan, searches) = planner.plan_counted(&state, 1_000_000);
     assert!(plan.is_empty());
-    assert!(looks <= shapes.len() + 1, "{looks} looks");
+    assert!(searches <= shapes.len() + 1, "{searches} looks");
     // The next that comes free is the other's, as it holds nothing and a long queue is but one turn.
-    let (node, mut report) = world.report_of(held, 0, MemberPhase::Ended);
+    let (node, mut report) = world.build_report(held, 0, RankPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
     apply(
         &mut state,
@@ -66,8 +66,8 @@ fn a_plan_looks_once_for_each_shape_however_many_runs_one_user_has() {
             members: vec![report],
         }),
     );
-    let (plan, looks) = planner.plan_counted(&state, 1_000_000);
+    let (plan, searches) = planner.plan_counted(&state, 1_000_000);
     let placed: Vec<_> = plan.placements.iter().map(|placed| placed.run).collect();
     assert_eq!(placed, [modest]);
-    assert!(looks <= shapes.len() + 1, "{looks} looks");
+    assert!(searches <= shapes.len() + 1, "{searches} looks");
 }

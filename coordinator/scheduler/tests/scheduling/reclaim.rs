@@ -3,9 +3,9 @@
 use coordinator_core::commands::{self, Command, ParentChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::explain::{WaitKind, explain};
 use coordinator_scheduler::plan;
-use platform_spec::{MemberPhase, RunId, WorkloadSpec};
+use platform_spec::{RankPhase, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 
@@ -22,7 +22,7 @@ fn stop(world: &mut World, runs: &[RunId]) {
 }
 
 #[test]
-fn what_is_guaranteed_goes_before_what_borrows_whoever_came_first() {
+fn guaranteed_run_precedes_earlier_borrower() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 1, None, None);
     let borrower = world.submit_for("guests", priority(100, gpus(1)));
@@ -32,7 +32,7 @@ fn what_is_guaranteed_goes_before_what_borrows_whoever_came_first() {
 }
 
 #[test]
-fn idle_quota_is_borrowed_as_far_as_it_is_lent() {
+fn idle_quota_is_borrowed_up_to_lending_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     world.quota("nlp", 6, None, Some(2));
     for _ in 0..8 {
@@ -41,7 +41,7 @@ fn idle_quota_is_borrowed_as_far_as_it_is_lent() {
     assert_eq!(world.plan_and_place().len(), 4, "2 of nobody, 2 lent");
     let waiting = world.state.live().last().copied().expect("one waits");
     let waiting = explain(&world.state, world.run(waiting));
-    assert_eq!(waiting.tier, Tier::OverQuota);
+    assert_eq!(waiting.tier, WaitKind::OverQuota);
     assert_eq!(
         waiting.summary,
         "it would borrow 1 GPUs in pool default: 4 are idle, and 4 of them are not lent"
@@ -49,7 +49,7 @@ fn idle_quota_is_borrowed_as_far_as_it_is_lent() {
 }
 
 #[test]
-fn an_owner_has_its_quota_back_after_the_minimum_run_and_the_victims_grace() {
+fn owner_reclaims_after_minimum_run_time_and_grace_period() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let borrowers: Vec<RunId> = (0..4)
@@ -58,10 +58,10 @@ fn an_owner_has_its_quota_back_after_the_minimum_run_and_the_victims_grace() {
     world.plan_and_place();
     let placed_us = world.now_us;
     let owner = world.submit_for("nlp", gpus(2));
-    let waits = plan(&world.state, world.now_us);
-    assert!(waits.is_empty());
+    let deferred_plan = plan(&world.state, world.now_us);
+    assert!(deferred_plan.is_empty());
     assert_eq!(
-        waits.again_at_us,
+        deferred_plan.replan_at_us,
         Some(placed_us + world.state.policy().minimum_run_ms * 1000),
         "it says when to look again"
     );
@@ -74,25 +74,25 @@ fn an_owner_has_its_quota_back_after_the_minimum_run_and_the_victims_grace() {
             "devices of 1 node (node-1) are kept for it: it starts in 60 s at the latest, as those who borrow there give way",
         ]
     );
-    world.now_us = waits.again_at_us.expect("a time");
+    world.now_us = deferred_plan.replan_at_us.expect("a time");
     let stopped = world.plan_and_preempt();
     assert_eq!(stopped, [borrowers[0], borrowers[1]]);
     assert_eq!(
         explain(&world.state, world.run(owner)).tier,
-        Tier::WaitingForPreempted
+        WaitKind::WaitingForPreempted
     );
     // While they have their grace, nobody else is stopped and nobody takes what comes free.
     assert!(plan(&world.state, world.now_us + MINUTE_US).is_empty());
     stop(&mut world, &stopped[..1]);
-    let thief = world.submit_for("guests", gpus(1));
+    let latecomer = world.submit_for("guests", gpus(1));
     assert!(plan(&world.state, world.now_us).is_empty(), "it is held");
     stop(&mut world, &stopped[1..]);
     assert_eq!(world.plan_and_place(), [owner]);
-    assert!(world.state.queues().contains(world.run(thief)));
+    assert!(world.state.queues().contains(world.run(latecomer)));
 }
 
 #[test]
-fn nobody_comes_to_a_node_where_an_owner_waits_for_the_first_while_of_those_who_borrow() {
+fn node_is_reserved_for_owner_during_borrowers_minimum_run_time() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 4, None, None);
     let short = world.submit_for("guests", gpus(1));
@@ -114,9 +114,11 @@ fn nobody_comes_to_a_node_where_an_owner_waits_for_the_first_while_of_those_who_
     assert_eq!(world.plan_and_place(), [guest]);
     assert_eq!(world.attempt(guest).members[0].node, node_name("node-2"));
     let waiting = explain(&world.state, world.run(late));
-    assert_eq!(waiting.tier, Tier::WaitingForReserved);
-    let waits = plan(&world.state, world.now_us);
-    world.now_us = waits.again_at_us.expect("when the other may be stopped");
+    assert_eq!(waiting.tier, WaitKind::WaitingForReserved);
+    let deferred_plan = plan(&world.state, world.now_us);
+    world.now_us = deferred_plan
+        .replan_at_us
+        .expect("when the other may be stopped");
     assert_eq!(world.plan_and_preempt(), [long]);
     stop(&mut world, &[long]);
     assert_eq!(world.plan_and_place(), [owner]);
@@ -124,7 +126,7 @@ fn nobody_comes_to_a_node_where_an_owner_waits_for_the_first_while_of_those_who_
 }
 
 #[test]
-fn the_least_work_is_lost_then_the_fewest_are_stopped_and_nobody_in_vain() {
+fn victim_selection_minimizes_lost_work() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 2, None, None);
     let old = world.submit_for("guests", gpus(1));
@@ -146,23 +148,23 @@ fn the_least_work_is_lost_then_the_fewest_are_stopped_and_nobody_in_vain() {
 }
 
 #[test]
-fn of_two_that_are_equally_old_the_one_that_has_just_saved_its_work_gives_way() {
+fn preempts_most_recently_checkpointed_run() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 1, None, None);
     let [first, second, _] = [0, 1, 2].map(|_| world.submit_for("guests", gpus(1)));
     world.plan_and_place();
     for run in [first, second] {
-        world.report(run, 0, MemberPhase::Running);
+        world.report(run, 0, RankPhase::Running);
     }
     world.now_us += 10 * MINUTE_US;
-    let saves = |world: &mut World, run: RunId| {
-        let (node, mut report) = world.report_of(run, 0, MemberPhase::Running);
+    let checkpoint = |world: &mut World, run: RunId| {
+        let (node, mut report) = world.build_report(run, 0, RankPhase::Running);
         report.checkpointed_us = Some(world.now_us);
         world.send(node, report);
     };
-    saves(&mut world, first);
+    checkpoint(&mut world, first);
     world.now_us += MINUTE_US;
-    saves(&mut world, second);
+    checkpoint(&mut world, second);
     world.now_us += MINUTE_US;
     let owner = world.submit_for("nlp", gpus(1));
     assert_eq!(world.plan_and_preempt(), [second]);
@@ -175,7 +177,7 @@ fn of_two_that_are_equally_old_the_one_that_has_just_saved_its_work_gives_way() 
 }
 
 #[test]
-fn nobody_is_stopped_where_that_makes_no_room() {
+fn no_preemption_when_run_would_still_not_fit() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let mine = world.submit_for("nlp", gpus(1));
@@ -191,7 +193,7 @@ fn nobody_is_stopped_where_that_makes_no_room() {
 }
 
 #[test]
-fn a_gang_takes_back_on_as_many_nodes_as_it_needs_and_no_more() {
+fn gang_reclaims_only_as_many_nodes_as_needed() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),
@@ -217,7 +219,7 @@ fn a_gang_takes_back_on_as_many_nodes_as_it_needs_and_no_more() {
 }
 
 #[test]
-fn a_sibling_gives_back_before_another_branch_does() {
+fn reclaims_from_sibling_before_other_branch() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     for tenant in ["research", "nlp", "vision", "products"] {
         world.tenant(tenant);
@@ -247,7 +249,7 @@ fn a_sibling_gives_back_before_another_branch_does() {
 }
 
 #[test]
-fn a_higher_priority_makes_room_within_its_tenant_and_its_limit() {
+fn higher_priority_preempts_within_tenant_at_its_limit() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 2, Some(2), None);
     let (first, second) = (
@@ -270,7 +272,7 @@ fn a_higher_priority_makes_room_within_its_tenant_and_its_limit() {
 }
 
 #[test]
-fn idle_devices_are_shared_by_weight_whatever_the_length_of_the_queue() {
+fn idle_gpus_are_shared_by_weight_regardless_of_queue_length() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for _ in 0..500 {
         world.submit_for("greedy", priority(100, gpus(1)));
@@ -290,7 +292,7 @@ fn idle_devices_are_shared_by_weight_whatever_the_length_of_the_queue() {
 }
 
 #[test]
-fn a_department_with_many_teams_gets_no_more_turns_than_one_with_one() {
+fn parent_share_is_independent_of_child_count() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for tenant in ["many", "one"] {
         world.tenant(tenant);
@@ -318,7 +320,7 @@ fn a_department_with_many_teams_gets_no_more_turns_than_one_with_one() {
 }
 
 #[test]
-fn who_others_were_stopped_for_gets_the_room_whoever_else_has_waited_longer() {
+fn preemptor_gets_freed_gpus_before_older_runs() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let holders = [
         world.submit_for("busy", gpus(1)),
@@ -338,24 +340,24 @@ fn who_others_were_stopped_for_gets_the_room_whoever_else_has_waited_longer() {
 }
 
 #[test]
-fn a_run_that_may_claim_nothing_does_not_stand_before_one_of_its_tenant_that_may() {
+fn run_that_cannot_reclaim_does_not_block_one_that_can() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 2, None, None);
     world.submit_for("nlp", gpus(1));
     let borrower = world.submit_for("guests", gpus(3));
     world.plan_and_place();
     world.now_us += MINUTE_US;
-    let unstoppable = WorkloadSpec {
+    let non_preemptible = WorkloadSpec {
         preemptible: false,
         ..gpus(2)
     };
-    world.submit_for("nlp", unstoppable);
+    world.submit_for("nlp", non_preemptible);
     world.submit_for("nlp", gpus(1));
     assert_eq!(world.plan_and_preempt(), [borrower]);
 }
 
 #[test]
-fn a_child_has_its_guarantee_back_though_a_sibling_fills_the_limit_above_both() {
+fn child_reclaims_when_sibling_fills_parent_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for tenant in ["products", "ads", "shop"] {
         world.tenant(tenant);
@@ -380,7 +382,7 @@ fn a_child_has_its_guarantee_back_though_a_sibling_fills_the_limit_above_both() 
 }
 
 #[test]
-fn nobody_is_stopped_for_a_run_that_what_is_not_lent_would_still_hold_up() {
+fn no_preemption_when_lending_limit_would_still_block_run() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 2, None, Some(0));
     world.submit_for("guests", gpus(1));
@@ -393,7 +395,7 @@ fn nobody_is_stopped_for_a_run_that_what_is_not_lent_would_still_hold_up() {
 }
 
 #[test]
-fn what_an_owner_does_not_lend_is_kept_while_it_waits_for_those_stopped_for_it() {
+fn unlendable_quota_stays_reserved_while_owner_awaits_victims() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xT4-16G")]);
     let borrower = world.submit_for("guests", gpus(2));
     world.place_on(borrower, &[("node-1", &[0, 1])]);
@@ -420,7 +422,7 @@ fn what_an_owner_does_not_lend_is_kept_while_it_waits_for_those_stopped_for_it()
 }
 
 #[test]
-fn several_owed_runs_are_made_room_for_at_once_and_no_more_than_is_owed() {
+fn one_plan_reclaims_for_several_runs_up_to_quota() {
     let mut world = World::with_nodes(&[
         ("node-1", "A100-80G"),
         ("node-2", "A100-80G"),
@@ -454,7 +456,7 @@ fn several_owed_runs_are_made_room_for_at_once_and_no_more_than_is_owed() {
 }
 
 #[test]
-fn a_gang_asks_another_tenant_where_the_first_has_no_more_to_give() {
+fn gang_reclaims_from_several_tenants() {
     let mut world = World::with_nodes(&[
         ("node-1", "4xA100-80G"),
         ("node-2", "4xA100-80G"),
@@ -486,7 +488,7 @@ fn a_gang_asks_another_tenant_where_the_first_has_no_more_to_give() {
 }
 
 #[test]
-fn at_a_ceiling_only_those_are_stopped_without_whom_it_is_met() {
+fn preempts_only_necessary_victims_at_tenant_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.quota("nlp", 8, Some(8), None);
     let small = [
@@ -506,7 +508,7 @@ fn at_a_ceiling_only_those_are_stopped_without_whom_it_is_met() {
 }
 
 #[test]
-fn one_tenants_odd_shapes_hide_nobody() {
+fn many_distinct_shapes_do_not_block_other_tenants() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G,T4-16G")]);
     world.submit_for("modest", gpus(1));
     world.plan_and_place();

@@ -1,11 +1,11 @@
 //! Stalled runs, and the waste that is accounted for an attempt.
 
-use coordinator_core::commands::{self, Command, DeviceUse, IdleStretch};
+use coordinator_core::commands::{self, Command, DeviceUse, IdleInterval};
 use coordinator_core::costs::Waste;
 use coordinator_core::runs::{EndKind, RunOutcome, StopReason};
 use coordinator_fixtures::*;
 use coordinator_scheduler::monitors::stalls::{Activity, check};
-use platform_spec::{CHECKPOINTS_LEVEL, MemberPhase, RunId};
+use platform_spec::{CHECKPOINTS_LEVEL, RankPhase, RunId};
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -33,7 +33,7 @@ fn observe(world: &mut World, run: RunId, nodes: &[(u64, u64, u32)]) {
 }
 
 #[test]
-fn a_run_is_stalled_when_all_nodes_are_quiet_for_far_longer_than_its_pace() {
+fn run_stalls_when_all_nodes_are_unusually_quiet() {
     let mut world = world();
     let run = world.submit(gang(2));
     world.plan_and_place();
@@ -61,7 +61,7 @@ fn a_run_is_stalled_when_all_nodes_are_quiet_for_far_longer_than_its_pace() {
 }
 
 #[test]
-fn the_stall_timeout_restarts_a_run_until_that_stops_helping() {
+fn stall_timeout_restarts_run_then_fails_it() {
     let mut world = world();
     let mut spec = gpus(1);
     spec.launch.stall_timeout_ms = Some(60_000);
@@ -85,8 +85,8 @@ fn each_wasted_second_counts_once() {
     let placed_us = world.attempt(run).placed_us;
     let at = |second: u64| placed_us + second * SECOND_US;
     world.now_us = at(100);
-    world.report(run, 0, MemberPhase::Running);
-    let stretch = IdleStretch {
+    world.report(run, 0, RankPhase::Running);
+    let stretch = IdleInterval {
         since_us: at(400),
         until_us: at(500),
     };

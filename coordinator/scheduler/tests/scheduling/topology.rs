@@ -1,16 +1,16 @@
 //! Devices that are wired together, gangs in racks, and nodes that hold what a run brings.
 
-use coordinator_admission::DeviceWiring;
+use coordinator_admission::DeviceTopology;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use platform_spec::{RunId, WorkloadSpec};
 
 /// A node of eight devices in two islands of four.
-fn join_wired(world: &mut World, name: &str) {
+fn join_with_islands(world: &mut World, name: &str) {
     let mut description = describe(name, "default", "8xA100-80G");
     for device in &mut description.devices {
         let island = Some(device.index / 4);
-        device.wiring = DeviceWiring {
+        device.wiring = DeviceTopology {
             nvlink_island: island,
             pcie_switch: island,
             numa_node: island,
@@ -42,10 +42,10 @@ fn indexes(world: &World, run: RunId) -> Vec<u32> {
 }
 
 #[test]
-fn four_gpus_are_taken_on_one_island_though_a_fuller_node_would_split_them() {
+fn prefers_single_nvlink_island_over_fuller_node() {
     let mut world = World::new();
-    join_wired(&mut world, "node-1");
-    join_wired(&mut world, "node-2");
+    join_with_islands(&mut world, "node-1");
+    join_with_islands(&mut world, "node-2");
     for (node, taken) in [("node-1", [0_u32, 1, 4]), ("node-2", [0, 1, 2])] {
         for device in taken {
             if node == "node-2" && device == 2 {
@@ -67,7 +67,7 @@ fn four_gpus_are_taken_on_one_island_though_a_fuller_node_would_split_them() {
 }
 
 #[test]
-fn devices_of_one_island_are_taken_though_others_of_several_models_would_be_packed_tighter() {
+fn prefers_single_nvlink_island_over_tighter_mixed_model_fit() {
     let mut world = World::new();
     let mut description = describe("node-1", "default", "2xH100-80G,1xA100-80G");
     for device in &mut description.devices {
@@ -80,7 +80,7 @@ fn devices_of_one_island_are_taken_though_others_of_several_models_would_be_pack
 }
 
 #[test]
-fn a_gang_stays_in_one_rack_and_one_that_asks_for_it_is_spread() {
+fn gang_stays_in_one_rack_unless_spread() {
     let mut world = World::new();
     for (name, rack) in [
         ("node-1", "r1"),
@@ -91,7 +91,7 @@ fn a_gang_stays_in_one_rack_and_one_that_asks_for_it_is_spread() {
     ] {
         join_in_rack(&mut world, name, rack);
     }
-    let close = world.submit(WorkloadSpec {
+    let packed = world.submit(WorkloadSpec {
         nodes: 2,
         ..gpus(2)
     });
@@ -102,12 +102,12 @@ fn a_gang_stays_in_one_rack_and_one_that_asks_for_it_is_spread() {
     });
     world.plan_and_place();
     assert_eq!(
-        nodes_of(&world, close),
+        nodes_of(&world, packed),
         ["node-1", "node-3"],
         "none left over"
     );
-    world.end(close, 0, EndKind::Exited { code: 0 });
-    world.end(close, 1, EndKind::Exited { code: 0 });
+    world.end(packed, 0, EndKind::Exited { code: 0 });
+    world.end(packed, 1, EndKind::Exited { code: 0 });
     assert_eq!(nodes_of(&world, spread).len(), 2);
     let again = world.submit(WorkloadSpec {
         spread: true,
@@ -129,7 +129,7 @@ fn a_gang_stays_in_one_rack_and_one_that_asks_for_it_is_spread() {
 }
 
 #[test]
-fn a_run_goes_to_the_node_that_holds_its_files_where_others_are_no_better() {
+fn cached_files_break_placement_ties() {
     let mut world = World::with_nodes(&[
         ("node-1", "A100-80G"),
         ("node-2", "A100-80G"),

@@ -14,7 +14,7 @@ fn priority(priority: i32, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn a_gang_that_makes_room_on_two_nodes_gives_way_alone() {
+fn preempts_one_gang_to_free_two_nodes() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),
@@ -35,7 +35,7 @@ fn a_gang_that_makes_room_on_two_nodes_gives_way_alone() {
 }
 
 #[test]
-fn who_is_stopped_for_a_ceiling_makes_room_too() {
+fn victim_chosen_for_limit_also_frees_capacity() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G,2xT4-16G"), ("node-2", "2xT4-16G")]);
     world.quota("nlp", 2, Some(3), None);
     let on_two = world.submit_for("nlp", gpus(2));
@@ -54,7 +54,7 @@ fn who_is_stopped_for_a_ceiling_makes_room_too() {
 }
 
 #[test]
-fn nobody_is_stopped_for_a_ceiling_that_a_cancelled_run_is_leaving() {
+fn no_preemption_when_cancelled_run_frees_limit() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     world.quota("nlp", 2, Some(4), None);
     let cancelled = world.submit_for("nlp", gpus(2));
@@ -69,7 +69,7 @@ fn nobody_is_stopped_for_a_ceiling_that_a_cancelled_run_is_leaving() {
 }
 
 #[test]
-fn what_siblings_claim_together_stays_within_the_quota_above_both() {
+fn combined_sibling_reclaims_stay_within_parent_quota() {
     let mut world = World::with_nodes(&[
         ("node-1", "4xA100-80G"),
         ("node-2", "4xA100-80G"),
@@ -92,7 +92,7 @@ fn what_siblings_claim_together_stays_within_the_quota_above_both() {
     // Vision borrows 2 within research, so research has 2 to ask of others and not 4.
     let sibling = world.submit_for("vision", gpus(2));
     world.place_on(sibling, &[("node-3", &[0, 1])]);
-    let strangers: Vec<RunId> = [
+    let unrelated: Vec<RunId> = [
         ("node-1", [0_u32, 1]),
         ("node-1", [2, 3]),
         ("node-2", [0, 1]),
@@ -113,22 +113,22 @@ fn what_siblings_claim_together_stays_within_the_quota_above_both() {
     assert_eq!(stopped.len(), 2, "{stopped:?}");
     assert!(
         stopped.contains(&sibling),
-        "the sibling gives before the others: {stopped:?} of {strangers:?} and {last}"
+        "the sibling gives before the others: {stopped:?} of {unrelated:?} and {last}"
     );
 }
 
 #[test]
-fn what_a_cordoned_node_gets_back_is_lent_to_nobody() {
+fn gpus_freed_on_cordoned_node_are_not_lendable() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),
         ("node-3", "2xA100-80G"),
     ]);
     world.quota("products", 0, Some(3), None);
-    let away = world.submit_for("products", gpus(2));
-    world.place_on(away, &[("node-3", &[0, 1])]);
-    let here = world.submit_for("products", gpus(1));
-    world.place_on(here, &[("node-1", &[0])]);
+    let on_cordoned = world.submit_for("products", gpus(2));
+    world.place_on(on_cordoned, &[("node-3", &[0, 1])]);
+    let on_ready = world.submit_for("products", gpus(1));
+    world.place_on(on_ready, &[("node-1", &[0])]);
     let guest = world.submit_for("guests", gpus(2));
     world.place_on(guest, &[("node-2", &[0, 1])]);
     world.quota("nlp", 2, None, Some(0));
@@ -143,7 +143,7 @@ fn what_a_cordoned_node_gets_back_is_lent_to_nobody() {
 }
 
 #[test]
-fn a_claimant_is_kept_the_room_of_victims_that_were_granted_under_another_cap() {
+fn victim_gpus_stay_reserved_after_memory_cap_change() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let low = world.submit(WorkloadSpec {
         model: Some("bert".to_owned()),
@@ -162,7 +162,7 @@ fn a_claimant_is_kept_the_room_of_victims_that_were_granted_under_another_cap() 
 }
 
 #[test]
-fn a_claimant_is_kept_the_room_that_a_cancelled_run_is_leaving() {
+fn gpus_of_cancelled_run_are_reserved_for_preemptor() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let low = world.submit(priority(-1, gpus(1)));
     world.place_on(low, &[("node-1", &[0])]);
@@ -180,7 +180,7 @@ fn a_claimant_is_kept_the_room_that_a_cancelled_run_is_leaving() {
 }
 
 #[test]
-fn a_gang_gives_back_what_it_holds_still_and_not_what_it_had() {
+fn partly_ended_gang_frees_only_its_remaining_gpus() {
     let mut world = World::with_nodes(&[
         ("node-1", "A100-80G,T4-16G"),
         ("node-2", "A100-80G,T4-16G"),
@@ -191,10 +191,10 @@ fn a_gang_gives_back_what_it_holds_still_and_not_what_it_had() {
         gpu_model: Some("T4".to_owned()),
         ..priority(-1, gpus(1))
     };
-    let half_over = world.submit_for("nlp", pair);
+    let half_ended = world.submit_for("nlp", pair);
     let others = world.submit_for("nlp", priority(-1, gpus(4)));
     world.plan_and_place();
-    world.end(half_over, 0, EndKind::Exited { code: 0 });
+    world.end(half_ended, 0, EndKind::Exited { code: 0 });
     world.now_us += MINUTE_US;
     // It holds 5 of 4: the limit came later. One back and one more make 5 still.
     world.quota("nlp", 4, Some(4), None);
@@ -209,7 +209,7 @@ fn a_gang_gives_back_what_it_holds_still_and_not_what_it_had() {
 }
 
 #[test]
-fn equal_runs_of_an_owner_are_all_made_room_for_at_once() {
+fn reclaims_for_identical_runs_without_waiting() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G"), ("node-2", "4xA100-80G")]);
     world.quota("nlp", 6, None, None);
     for _ in 0..8 {

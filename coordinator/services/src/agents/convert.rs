@@ -1,27 +1,27 @@
 //! Between the core's types and the agent protocol. Nothing else in the coordinator knows both.
 
-use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
-use coordinator_core::commands::MemberReport;
-use coordinator_core::runs::{EndKind, MemberEnd, Run, StopReason};
+use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
+use coordinator_core::commands::RankReport;
+use coordinator_core::runs::{EndKind, RankEnd, Run, StopReason};
 use coordinator_core::state::State;
 use platform_proto::agent as proto;
 use platform_spec::runs::outputs;
 use platform_spec::{
-    CHECKPOINTS_LEVEL, DeviceId, Epoch, Fault, InvalidName, MemberKey, MemberPhase, NodeName,
-    OnDisconnect, Parameter, PoolName, RunId, ServingPart,
+    CHECKPOINTS_LEVEL, DeviceId, Epoch, Fault, InvalidName, NodeName, OnDisconnect, PoolName,
+    RankKey, RankPhase, RunId, ServingRole, SweepParameter,
 };
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Of what an agent says of a fault: with its name it fits into what the state takes.
-const LONGEST_WORDS: usize = 800;
+const MAX_FAULT_MESSAGE_BYTES: usize = 800;
 
 /// From the stop signal to SIGKILL. Kubernetes' own default is 30 s; batch schedulers give as much.
 pub const STOP_GRACE: Duration = Duration::from_secs(30);
 
 /// A member's key for the wire.
-pub fn key_to_proto(key: MemberKey) -> proto::MemberKey {
+pub fn key_to_proto(key: RankKey) -> proto::MemberKey {
     proto::MemberKey {
         run: key.run.0,
         attempt: key.attempt,
@@ -30,8 +30,8 @@ pub fn key_to_proto(key: MemberKey) -> proto::MemberKey {
 }
 
 /// A member's key off the wire.
-pub fn key_from_proto(key: &proto::MemberKey) -> MemberKey {
-    MemberKey {
+pub fn key_from_proto(key: &proto::MemberKey) -> RankKey {
+    RankKey {
         run: RunId(key.run),
         attempt: key.attempt,
         member: key.member,
@@ -39,16 +39,16 @@ pub fn key_from_proto(key: &proto::MemberKey) -> MemberKey {
 }
 
 /// Something that an agent sees is wrong.
-pub fn fault(mut seen: proto::Fault) -> Fault {
+pub fn fault(mut reported: proto::Fault) -> Fault {
     // Long words of one must not keep the others from being heard.
-    let length = seen.words.floor_char_boundary(LONGEST_WORDS);
-    seen.words.truncate(length);
+    let length = reported.words.floor_char_boundary(MAX_FAULT_MESSAGE_BYTES);
+    reported.words.truncate(length);
     Fault {
-        device: (!seen.device.is_empty()).then(|| DeviceId(seen.device.into())),
-        name: seen.name,
-        words: seen.words,
-        since_us: seen.since_us,
-        needs_reset: seen.needs_reset,
+        device: (!reported.device.is_empty()).then(|| DeviceId(reported.device.into())),
+        name: reported.name,
+        words: reported.words,
+        since_us: reported.since_us,
+        needs_reset: reported.needs_reset,
     }
 }
 
@@ -67,7 +67,7 @@ pub fn description(hello: &proto::Hello) -> Result<NodeDescription, InvalidName>
                 model: device.model.clone(),
                 memory_mib: device.memory_mib,
                 simulated: device.simulated,
-                wiring: DeviceWiring {
+                wiring: DeviceTopology {
                     nvlink_island: device.nvlink_island,
                     pcie_switch: device.pcie_switch,
                     numa_node: device.numa_node,
@@ -85,16 +85,16 @@ pub fn description(hello: &proto::Hello) -> Result<NodeDescription, InvalidName>
 }
 
 /// What an agent says of one member; `None` when it says nothing that can be understood.
-pub fn report(report: &proto::MemberReport) -> Option<MemberReport> {
+pub fn report(report: &proto::MemberReport) -> Option<RankReport> {
     let key = key_from_proto(report.key.as_ref()?);
     let phase = match report.state() {
         proto::MemberState::Unspecified => return None,
-        proto::MemberState::Assigned => MemberPhase::Assigned,
-        proto::MemberState::Preparing => MemberPhase::Preparing,
-        proto::MemberState::Running => MemberPhase::Running,
-        proto::MemberState::Ended => MemberPhase::Ended,
+        proto::MemberState::Assigned => RankPhase::Assigned,
+        proto::MemberState::Preparing => RankPhase::Preparing,
+        proto::MemberState::Running => RankPhase::Running,
+        proto::MemberState::Ended => RankPhase::Ended,
     };
-    let end = (phase == MemberPhase::Ended).then(|| MemberEnd {
+    let end = (phase == RankPhase::Ended).then(|| RankEnd {
         kind: match report.end() {
             proto::EndKind::Exited => EndKind::Exited {
                 code: report.exit_code,
@@ -113,16 +113,16 @@ pub fn report(report: &proto::MemberReport) -> Option<MemberReport> {
         },
         message: report.message.clone(),
     });
-    let text = |text: &String| (!text.is_empty()).then(|| text.clone());
-    Some(MemberReport {
+    let non_empty = |non_empty: &String| (!non_empty.is_empty()).then(|| non_empty.clone());
+    Some(RankReport {
         key,
         epoch: Epoch(report.epoch),
         phase,
-        detail: text(&report.detail),
+        detail: non_empty(&report.detail),
         end,
-        enforcement: text(&report.enforcement),
+        enforcement: non_empty(&report.enforcement),
         checkpointed_us: (report.checkpointed_us > 0).then_some(report.checkpointed_us),
-        endpoint: text(&report.endpoint),
+        endpoint: non_empty(&report.endpoint),
         held_us: report.held_us,
     })
 }
@@ -155,7 +155,7 @@ fn environment(state: &State, run: &Run) -> BTreeMap<String, String> {
 fn replica_threads(state: &State, run: &Run) -> Option<u64> {
     run.spec.serving.as_ref()?;
     let share_milli = run.spec.cpu_milli.or_else(|| {
-        let node = state.nodes().get(&run.live_members().next()?.node)?;
+        let node = state.nodes().get(&run.live_ranks().next()?.node)?;
         let replicas = state.policy().serving.replicas;
         node.description.cpu_milli.checked_div(replicas.into())
     })?;
@@ -178,15 +178,15 @@ fn outputs_limit_bytes(state: &State, run: &Run) -> Option<u64> {
 }
 
 /// What should run for this member, or `None` when it has ended or never was.
-pub fn assignment(state: &State, key: MemberKey) -> Option<proto::Assignment> {
+pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
     let run = state.runs().get(&key.run)?;
     let attempt = run
         .last_attempt()
         .filter(|attempt| attempt.number == key.attempt)?;
-    let member = attempt
+    let rank = attempt
         .members
         .get(key.member as usize)
-        .filter(|member| member.phase != MemberPhase::Ended)?;
+        .filter(|rank| rank.phase != RankPhase::Ended)?;
     let spec = &run.spec;
     let (intent, stop_reason) = match &attempt.stopping {
         None => (proto::Intent::Run, String::new()),
@@ -259,7 +259,7 @@ pub fn assignment(state: &State, key: MemberKey) -> Option<proto::Assignment> {
             files_sha256: spec.files_sha256.clone().unwrap_or_default(),
             serves: spec
                 .serving
-                .is_some_and(|serving| serving.part == ServingPart::Replica),
+                .is_some_and(|serving| serving.part == ServingRole::Replica),
             secrets: spec.secrets.clone(),
             exceptions: exceptions(state, run),
             // Whoever sends it knows the key.
@@ -268,7 +268,7 @@ pub fn assignment(state: &State, key: MemberKey) -> Option<proto::Assignment> {
             outputs_limit_bytes: outputs_limit_bytes(state, run),
             package_indexes: state.policy().package_indexes.clone().into_iter().collect(),
         }),
-        devices: member
+        devices: rank
             .devices
             .iter()
             .map(|grant| proto::GrantedDevice {
@@ -284,11 +284,11 @@ pub fn assignment(state: &State, key: MemberKey) -> Option<proto::Assignment> {
         member_nodes: attempt
             .members
             .iter()
-            .map(|member| member.node.to_string())
+            .map(|rank| rank.node.to_string())
             .collect(),
         fence: spec.on_disconnect != OnDisconnect::Keep,
-        cpu_milli: member.cpu_milli,
-        memory_mib: member.memory_mib,
+        cpu_milli: rank.cpu_milli,
+        memory_mib: rank.memory_mib,
         notice: state
             .idle_notice(run)
             .or_else(|| run.stall_notice())
@@ -307,16 +307,18 @@ pub fn assignment(state: &State, key: MemberKey) -> Option<proto::Assignment> {
 }
 
 /// The parameters of an element, as they were sent.
-pub fn parameters_to_json(parameters: &BTreeMap<String, Parameter>) -> BTreeMap<String, Value> {
+pub fn parameters_to_json(
+    parameters: &BTreeMap<String, SweepParameter>,
+) -> BTreeMap<String, Value> {
     parameters
         .iter()
         .map(|(name, value)| {
             let value = match value {
-                Parameter::Text(text) => Value::String(text.clone()),
-                Parameter::Number(number) => {
+                SweepParameter::Text(text) => Value::String(text.clone()),
+                SweepParameter::Number(number) => {
                     serde_json::from_str(number).unwrap_or_else(|_| Value::String(number.clone()))
                 }
-                Parameter::Flag(flag) => Value::Bool(*flag),
+                SweepParameter::Flag(flag) => Value::Bool(*flag),
             };
             (name.clone(), value)
         })

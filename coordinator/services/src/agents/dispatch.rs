@@ -4,28 +4,28 @@
 //! the newest state, so a late or repeated message is never older than what it follows.
 
 use super::convert::{assignment, key_to_proto};
-use super::sessions::Hub;
+use super::sessions::AgentSessions;
 use coordinator_core::runs::Run;
 use coordinator_core::state::{Event, State};
 use coordinator_driver::DriverHandle;
 use platform_proto::agent::Desired;
-use platform_spec::{MemberKey, MemberPhase, NodeName, RunId};
+use platform_spec::{NodeName, RankKey, RankPhase, RunId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::broadcast::error::RecvError;
 
 /// Sends each applied change to the agents that it concerns, until the driver stops.
-pub async fn run(driver: DriverHandle, hub: Hub) {
+pub async fn run(driver: DriverHandle, sessions: AgentSessions) {
     let mut events = driver.subscribe();
     loop {
         match events.recv().await {
             Ok(applied) => {
-                let mut concerned = Concerned::default();
-                concerned.add(&applied.events);
+                let mut affected = AffectedRuns::default();
+                affected.add(&applied.events);
                 // Whatever else has been applied meanwhile goes out in the same messages.
                 while let Ok(more) = events.try_recv() {
-                    concerned.add(&more.events);
+                    affected.add(&more.events);
                 }
-                send_changes(&driver, &hub, &concerned);
+                send_changes(&driver, &sessions, &affected);
             }
             Err(RecvError::Lagged(skipped)) => {
                 tracing::warn!(
@@ -35,7 +35,7 @@ pub async fn run(driver: DriverHandle, hub: Hub) {
                 let nodes: Vec<NodeName> =
                     driver.read(|state| state.nodes().keys().cloned().collect());
                 for node in nodes {
-                    send_everything(&driver, &hub, &node, &[]);
+                    send_full_state(&driver, &sessions, &node, &[]);
                 }
             }
             Err(RecvError::Closed) => return,
@@ -45,12 +45,12 @@ pub async fn run(driver: DriverHandle, hub: Hub) {
 
 /// Whom a batch of events concerns.
 #[derive(Debug, Default)]
-pub struct Concerned {
+pub struct AffectedRuns {
     runs: BTreeSet<RunId>,
-    members: BTreeSet<(MemberKey, NodeName)>,
+    ranks: BTreeSet<(RankKey, NodeName)>,
 }
 
-impl Concerned {
+impl AffectedRuns {
     /// Adds whom these concern.
     pub fn add(&mut self, events: &[Event]) {
         for event in events {
@@ -61,7 +61,7 @@ impl Concerned {
                     self.runs.insert(*run);
                 }
                 Event::MemberChanged { key, node } | Event::StaleReport { key, node } => {
-                    self.members.insert((*key, node.clone()));
+                    self.ranks.insert((*key, node.clone()));
                 }
                 _ => {}
             }
@@ -69,22 +69,22 @@ impl Concerned {
     }
 }
 
-fn send_changes(driver: &DriverHandle, hub: &Hub, concerned: &Concerned) {
-    if concerned.runs.is_empty() && concerned.members.is_empty() {
+fn send_changes(driver: &DriverHandle, sessions: &AgentSessions, affected: &AffectedRuns) {
+    if affected.runs.is_empty() && affected.ranks.is_empty() {
         return;
     }
-    hub.in_order(|| tell_changes(driver, hub, concerned));
+    sessions.with_send_lock(|| enqueue_changes(driver, sessions, affected));
 }
 
-fn tell_changes(driver: &DriverHandle, hub: &Hub, concerned: &Concerned) {
-    let messages = driver.read(|state| changes(state, concerned));
+fn enqueue_changes(driver: &DriverHandle, sessions: &AgentSessions, affected: &AffectedRuns) {
+    let messages = driver.read(|state| desired_changes(state, affected));
     for (node, desired) in messages {
-        hub.send_desired(&node, desired);
+        sessions.send_desired(&node, desired);
     }
 }
 
 /// What each node concerned is to be told, as the state says it now.
-pub fn changes(state: &State, concerned: &Concerned) -> BTreeMap<NodeName, Desired> {
+pub fn desired_changes(state: &State, affected: &AffectedRuns) -> BTreeMap<NodeName, Desired> {
     let mut messages: BTreeMap<NodeName, Desired> = BTreeMap::new();
     let session_epoch = state.highest_epoch().0;
     let mut message = |node: &NodeName, change: &mut dyn FnMut(&mut Desired)| {
@@ -94,33 +94,33 @@ pub fn changes(state: &State, concerned: &Concerned) -> BTreeMap<NodeName, Desir
         }));
     };
     // The first of a gang to end leaves the rest nobody to save its work with.
-    let ends_saving = |id: &RunId| {
+    let aborts_checkpoint = |id: &RunId| {
         let run = state.runs().get(id);
-        let run = run.filter(|run| run.may_save_before_it_stops());
+        let run = run.filter(|run| run.can_checkpoint_before_stop());
         run.and_then(|run| run.last_attempt())
             .is_some_and(|attempt| {
                 let ended = attempt
                     .members
                     .iter()
-                    .filter(|one| one.phase == MemberPhase::Ended);
-                let told = concerned.members.iter().filter(|(key, _)| key.run == *id);
-                (1..=told.count()).contains(&ended.count())
+                    .filter(|rank| rank.phase == RankPhase::Ended);
+                let changed = affected.ranks.iter().filter(|(key, _)| key.run == *id);
+                (1..=changed.count()).contains(&ended.count())
             })
     };
-    let told = concerned.members.iter().map(|(key, _)| key.run);
-    let runs: BTreeSet<RunId> = told.filter(ends_saving).collect();
-    for run in concerned
+    let changed = affected.ranks.iter().map(|(key, _)| key.run);
+    let runs: BTreeSet<RunId> = changed.filter(aborts_checkpoint).collect();
+    for run in affected
         .runs
         .union(&runs)
         .filter_map(|id| state.runs().get(id))
     {
-        for (key, node) in members(run) {
+        for (key, node) in ranks(run) {
             if let Some(assignment) = assignment(state, key) {
                 message(node, &mut |desired| desired.upsert.push(assignment.clone()));
             }
         }
     }
-    for (key, node) in &concerned.members {
+    for (key, node) in &affected.ranks {
         if assignment(state, *key).is_none() {
             message(node, &mut |desired| desired.retire.push(key_to_proto(*key)));
         }
@@ -129,15 +129,20 @@ pub fn changes(state: &State, concerned: &Concerned) -> BTreeMap<NodeName, Desir
 }
 
 /// Sends a node all that should run on it, and which of what it holds it may forget.
-pub fn send_everything(driver: &DriverHandle, hub: &Hub, node: &NodeName, held: &[MemberKey]) {
-    hub.in_order(|| {
-        let desired = driver.read(|state| everything(state, node, held));
-        hub.send_desired(node, desired);
+pub fn send_full_state(
+    driver: &DriverHandle,
+    sessions: &AgentSessions,
+    node: &NodeName,
+    known: &[RankKey],
+) {
+    sessions.with_send_lock(|| {
+        let desired = driver.read(|state| full_state(state, node, known));
+        sessions.send_desired(node, desired);
     });
 }
 
 /// All that should run on a node, and which of what it holds it may forget.
-pub fn everything(state: &State, node: &NodeName, held: &[MemberKey]) -> Desired {
+pub fn full_state(state: &State, node: &NodeName, known: &[RankKey]) -> Desired {
     let keys = state
         .nodes()
         .get(node)
@@ -149,7 +154,7 @@ pub fn everything(state: &State, node: &NodeName, held: &[MemberKey]) -> Desired
             .iter()
             .filter_map(|key| assignment(state, *key))
             .collect(),
-        retire: held
+        retire: known
             .iter()
             .filter(|key| !keys.contains(key))
             .map(|key| key_to_proto(*key))
@@ -158,12 +163,12 @@ pub fn everything(state: &State, node: &NodeName, held: &[MemberKey]) -> Desired
     }
 }
 
-fn members(run: &Run) -> impl Iterator<Item = (MemberKey, &NodeName)> {
+fn ranks(run: &Run) -> impl Iterator<Item = (RankKey, &NodeName)> {
     let id = run.id;
     run.last_attempt().into_iter().flat_map(move |attempt| {
         (0_u32..).zip(&attempt.members).map(move |(member, at)| {
             (
-                MemberKey {
+                RankKey {
                     run: id,
                     attempt: attempt.number,
                     member,

@@ -10,7 +10,7 @@ use platform_proto::agent::{
     MemberActivity, coordinator_message,
 };
 use platform_spec::{
-    DeviceId, FEATURE_LEVEL, LaunchOptions, MemberKey, NodeName, PACKAGE_INDEXES_LEVEL,
+    DeviceId, FEATURE_LEVEL, LaunchOptions, NodeName, PACKAGE_INDEXES_LEVEL, RankKey,
 };
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,40 +24,40 @@ pub const MESSAGES_IN_FLIGHT: usize = 1_024;
 /// Chunks of 64 KiB waiting for one reader of a log.
 const CHUNKS_IN_FLIGHT: usize = 16;
 /// Ended members remembered as drained: more than can end within the bound that anybody waits.
-const DRAINED_REMEMBERED: usize = 16_384;
+const MAX_DRAINED_RANKS: usize = 16_384;
 
 /// What goes to an agent.
-pub type Outgoing = mpsc::Sender<Result<CoordinatorMessage, Status>>;
+pub type AgentSender = mpsc::Sender<Result<CoordinatorMessage, Status>>;
 
 /// What was last heard of a node, outside the replicated state.
 #[derive(Debug, Clone)]
-pub struct NodeSeen {
+pub struct NodeTelemetry {
     /// When.
-    pub heard: Instant,
+    pub last_seen: Instant,
     /// Newest sample by device.
     pub samples: HashMap<String, DeviceSample>,
     /// When they came, by this machine's clock.
     pub sampled_us: u64,
     /// Processes on its devices that no run of ours owns, in words.
-    pub foreign: Vec<String>,
+    pub foreign_processes: Vec<String>,
     /// Version of its driver, as the agent says it; empty without one.
     pub driver_version: String,
 }
 
 /// Every session of this coordinator.
 #[derive(Clone)]
-pub struct Hub {
+pub struct AgentSessions {
     shared: Arc<Shared>,
 }
 
 struct Shared {
     inner: Mutex<Inner>,
     /// Told when a heartbeat waits for its answer.
-    beating: Notify,
+    heartbeat_pending: Notify,
     /// Counts sessions opened and members drained, so that waiters look again.
     changes: watch::Sender<u64>,
     /// Held from reading the state until what it says is queued for the agents.
-    speaking: Mutex<()>,
+    send_lock: Mutex<()>,
     run_tokens: RunTokens,
 }
 
@@ -67,30 +67,30 @@ struct Inner {
     /// The agent that last opened a node's session; kept when that ends, for what it still sends on its other
     /// connection.
     opened_by: HashMap<NodeName, AgentIdentity>,
-    seen: HashMap<NodeName, NodeSeen>,
+    seen: HashMap<NodeName, NodeTelemetry>,
     /// Nodes whose loss is proposed, and maybe not in the log yet.
-    being_lost: HashSet<NodeName>,
+    pending_loss: HashSet<NodeName>,
     readers: HashMap<u64, Reader>,
     /// Heartbeats that nobody has answered, with the session on which they came.
-    heartbeats: HashMap<NodeName, Beat>,
+    heartbeats: HashMap<NodeName, PendingHeartbeat>,
     /// For each node that has said so: its ended members of which it has something to send.
-    unsent: HashMap<NodeName, BTreeSet<MemberKey>>,
-    drained: HashSet<MemberKey>,
+    unsent: HashMap<NodeName, BTreeSet<RankKey>>,
+    drained: HashSet<RankKey>,
     /// The last report of each node, and when it arrived.
     activity: HashMap<NodeName, (Instant, Vec<MemberActivity>)>,
-    drained_order: VecDeque<MemberKey>,
-    next: u64,
+    drained_order: VecDeque<RankKey>,
+    next_id: u64,
 }
 
 struct Session {
     id: u64,
-    outgoing: Outgoing,
+    outgoing: AgentSender,
     /// Of its agent.
     feature_level: u32,
 }
 
 #[derive(Clone, Copy)]
-struct Beat {
+struct PendingHeartbeat {
     session: u64,
     sent_boottime_us: u64,
 }
@@ -104,19 +104,19 @@ struct Reader {
 pub struct LogReader {
     request: u64,
     node: NodeName,
-    hub: Hub,
+    sessions: AgentSessions,
     chunks: mpsc::Receiver<LogChunk>,
 }
 
-impl Hub {
+impl AgentSessions {
     /// Without a session yet; runs are given tokens of these.
     pub fn new(run_tokens: RunTokens) -> Self {
         Self {
             shared: Arc::new(Shared {
                 inner: Mutex::default(),
-                beating: Notify::new(),
+                heartbeat_pending: Notify::new(),
                 changes: watch::Sender::new(0),
-                speaking: Mutex::new(()),
+                send_lock: Mutex::new(()),
                 run_tokens,
             }),
         }
@@ -124,10 +124,14 @@ impl Hub {
 
     /// Tells a node's agent what should run there.
     pub fn send_desired(&self, node: &NodeName, mut desired: Desired) {
-        self.shared.run_tokens.give(&mut desired);
-        let level = self.inner().sessions.get(node).map(|one| one.feature_level);
+        self.shared.run_tokens.issue(&mut desired);
+        let level = self
+            .inner()
+            .sessions
+            .get(node)
+            .map(|session| session.feature_level);
         if let Some(level) = level.filter(|level| *level < FEATURE_LEVEL) {
-            refuse_what_is_not_read(&mut desired, level);
+            fail_unsupported_workloads(&mut desired, level);
         }
         self.send(node, coordinator_message::Message::Desired(desired));
     }
@@ -140,41 +144,41 @@ impl Hub {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tell(&self) {
+    fn notify_watchers(&self) {
         self.shared.changes.send_modify(|count| *count += 1);
     }
 
     /// Reads the state and queues what it says as one step. A full list of wishes that was read before
     /// a placement and queued behind it would tell the agent to let the placed run go.
-    pub fn in_order<R>(&self, read_and_send: impl FnOnce() -> R) -> R {
-        let _turn = self
+    pub fn with_send_lock<R>(&self, read_and_send: impl FnOnce() -> R) -> R {
+        let _guard = self
             .shared
-            .speaking
+            .send_lock
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         read_and_send()
     }
 
     /// An agent asks for its lease to be renewed. Of several such questions the newest is answered.
-    pub fn beat(&self, node: &NodeName, session: u64, sent_boottime_us: u64) {
-        let beat = Beat {
+    pub fn queue_heartbeat(&self, node: &NodeName, session: u64, sent_boottime_us: u64) {
+        let beat = PendingHeartbeat {
             session,
             sent_boottime_us,
         };
         self.inner().heartbeats.insert(node.clone(), beat);
-        self.shared.beating.notify_one();
+        self.shared.heartbeat_pending.notify_one();
     }
 
     /// Renews leases as long as `leads` says so. It is asked after the heartbeats came, so that a
     /// leader that was replaced without knowing it renews nothing.
-    pub async fn renew_leases<Answer: Future<Output = bool>>(&self, leads: impl Fn() -> Answer) {
+    pub async fn renew_leases<Check: Future<Output = bool>>(&self, is_leader: impl Fn() -> Check) {
         loop {
-            self.shared.beating.notified().await;
-            let beats = std::mem::take(&mut self.inner().heartbeats);
-            if beats.is_empty() || !leads().await {
+            self.shared.heartbeat_pending.notified().await;
+            let heartbeats = std::mem::take(&mut self.inner().heartbeats);
+            if heartbeats.is_empty() || !is_leader().await {
                 continue;
             }
-            for (node, beat) in beats {
+            for (node, beat) in heartbeats {
                 if self.is_current(&node, beat.session) {
                     let renewed = LeaseRenewed {
                         sent_boottime_us: beat.sent_boottime_us,
@@ -186,11 +190,11 @@ impl Hub {
     }
 
     /// Ends every session: this coordinator does not lead any more.
-    pub fn cut_off_all(&self) {
+    pub fn disconnect_all(&self) {
         let mut inner = self.inner();
         inner.sessions.clear();
         inner.heartbeats.clear();
-        inner.being_lost.clear();
+        inner.pending_loss.clear();
         inner.readers.clear();
         // Whoever leads meanwhile hears what becomes of it.
         inner.opened_by.clear();
@@ -203,33 +207,33 @@ impl Hub {
     }
 
     /// Ends the session of a node that is to be declared lost, and greets it no more until
-    /// [`Self::loss_is_settled`]: else it could be told of a run in the moment in which another node is
+    /// [`Self::clear_pending_loss`]: else it could be told of a run in the moment in which another node is
     /// given it. Nothing happens, and the answer is no, when the node was heard after all.
-    pub fn cut_off(
+    pub fn disconnect_if_expired(
         &self,
         node: &NodeName,
         is_expired: impl FnOnce(Option<Instant>) -> bool,
     ) -> bool {
         let mut inner = self.inner();
-        let is_lost = is_expired(inner.seen.get(node).map(|seen| seen.heard));
+        let is_lost = is_expired(inner.seen.get(node).map(|seen| seen.last_seen));
         if is_lost {
             inner.sessions.remove(node);
-            inner.being_lost.insert(node.clone());
+            inner.pending_loss.insert(node.clone());
         }
         is_lost
     }
 
     /// What a node says from now on comes after its loss in the log, if that is there at all.
-    pub fn loss_is_settled(&self, node: &NodeName) {
-        self.inner().being_lost.remove(node);
+    pub fn clear_pending_loss(&self, node: &NodeName) {
+        self.inner().pending_loss.remove(node);
     }
 
     /// An agent says hello, which is a sign of life; no: its node is being declared lost.
-    pub fn greets(&self, node: &NodeName) -> bool {
-        if self.inner().being_lost.contains(node) {
+    pub fn accept_hello(&self, node: &NodeName) -> bool {
+        if self.inner().pending_loss.contains(node) {
             return false;
         }
-        self.heard(node);
+        self.mark_alive(node);
         true
     }
 
@@ -239,12 +243,12 @@ impl Hub {
         node: &NodeName,
         agent: &AgentIdentity,
         feature_level: u32,
-        outgoing: Outgoing,
+        outgoing: AgentSender,
     ) -> u64 {
         let mut inner = self.inner();
         inner.opened_by.insert(node.clone(), agent.clone());
-        inner.next += 1;
-        let id = inner.next;
+        inner.next_id += 1;
+        let id = inner.next_id;
         inner.sessions.insert(
             node.clone(),
             Session {
@@ -254,8 +258,8 @@ impl Hub {
             },
         );
         drop(inner);
-        self.heard(node);
-        self.tell();
+        self.mark_alive(node);
+        self.notify_watchers();
         id
     }
 
@@ -268,8 +272,8 @@ impl Hub {
     /// The agent whose session this node has, if it was heard within this time.
     pub fn live_agent(&self, node: &NodeName, within: Duration) -> Option<AgentIdentity> {
         let inner = self.inner();
-        let heard = inner.seen.get(node)?.heard;
-        let is_live = inner.sessions.contains_key(node) && heard.elapsed() <= within;
+        let last_seen = inner.seen.get(node)?.last_seen;
+        let is_live = inner.sessions.contains_key(node) && last_seen.elapsed() <= within;
         inner.opened_by.get(node).filter(|_| is_live).cloned()
     }
 
@@ -295,45 +299,50 @@ impl Hub {
     }
 
     /// The agent gave a sign of life.
-    pub fn heard(&self, node: &NodeName) {
+    pub fn mark_alive(&self, node: &NodeName) {
         let now = Instant::now();
         self.inner()
             .seen
             .entry(node.clone())
-            .and_modify(|seen| seen.heard = now)
-            .or_insert_with(|| NodeSeen {
-                heard: now,
+            .and_modify(|seen| seen.last_seen = now)
+            .or_insert_with(|| NodeTelemetry {
+                last_seen: now,
                 samples: HashMap::new(),
                 sampled_us: 0,
-                foreign: Vec::new(),
+                foreign_processes: Vec::new(),
                 driver_version: String::new(),
             });
     }
 
     /// What runs the devices of a node that has said hello.
-    pub fn has_driver(&self, node: &NodeName, version: String) {
+    pub fn set_driver_version(&self, node: &NodeName, version: String) {
         if let Some(seen) = self.inner().seen.get_mut(node) {
             seen.driver_version = version;
         }
     }
 
     /// New telemetry of a node.
-    pub fn telemetry(&self, node: &NodeName, samples: Vec<DeviceSample>, foreign: Vec<String>) {
+    pub fn record_telemetry(
+        &self,
+        node: &NodeName,
+        samples: Vec<DeviceSample>,
+        foreign_processes: Vec<String>,
+    ) {
         if let Some(seen) = self.inner().seen.get_mut(node) {
             seen.samples = samples
                 .into_iter()
                 .map(|sample| (sample.device.clone(), sample))
                 .collect();
             seen.sampled_us = coordinator_driver::now_us();
-            seen.foreign = foreign;
+            seen.foreign_processes = foreign_processes;
         }
     }
 
     /// Replaces what a node has reported about the activity of its members.
-    pub fn set_activity(&self, node: &NodeName, members: Vec<MemberActivity>) {
+    pub fn set_activity(&self, node: &NodeName, ranks: Vec<MemberActivity>) {
         self.inner()
             .activity
-            .insert(node.clone(), (Instant::now(), members));
+            .insert(node.clone(), (Instant::now(), ranks));
     }
 
     /// The activity that nodes have reported within `max_age`.
@@ -342,7 +351,7 @@ impl Hub {
         inner.activity.retain(|_, (at, _)| at.elapsed() <= max_age);
         let reports = inner.activity.iter();
         reports
-            .map(|(node, (_, members))| (node.clone(), members.clone()))
+            .map(|(node, (_, ranks))| (node.clone(), ranks.clone()))
             .collect()
     }
 
@@ -381,13 +390,13 @@ impl Hub {
     }
 
     /// What was last heard of a node since this coordinator started.
-    pub fn seen(&self, node: &NodeName) -> Option<NodeSeen> {
+    pub fn node_telemetry(&self, node: &NodeName) -> Option<NodeTelemetry> {
         self.inner().seen.get(node).cloned()
     }
 
     /// When a node was last heard.
-    pub fn heard_at(&self, node: &NodeName) -> Option<Instant> {
-        self.inner().seen.get(node).map(|seen| seen.heard)
+    pub fn last_seen_at(&self, node: &NodeName) -> Option<Instant> {
+        self.inner().seen.get(node).map(|seen| seen.last_seen)
     }
 
     /// Sends to a node, and says whether it is connected. An agent that has fallen too far behind is cut off.
@@ -411,15 +420,15 @@ impl Hub {
     pub fn read_log(
         &self,
         node: &NodeName,
-        key: MemberKey,
+        key: RankKey,
         offset: u64,
         follow: bool,
     ) -> Option<LogReader> {
         let (sender, chunks) = mpsc::channel(CHUNKS_IN_FLIGHT);
         let mut inner = self.inner();
         let session = inner.sessions.get(node)?.id;
-        inner.next += 1;
-        let request = inner.next;
+        inner.next_id += 1;
+        let request = inner.next_id;
         inner.readers.insert(
             request,
             Reader {
@@ -441,7 +450,7 @@ impl Hub {
         Some(LogReader {
             request,
             node: node.clone(),
-            hub: self.clone(),
+            sessions: self.clone(),
             chunks,
         })
     }
@@ -449,18 +458,18 @@ impl Hub {
     /// A chunk came. Never waits: a session also carries heartbeats, and must not stand still for a
     /// slow terminal. A reader whose chunks pile up is cut off; it keeps what it has and asks again
     /// from there.
-    pub fn log_chunk(&self, node: &NodeName, chunk: LogChunk) {
+    pub fn forward_log_chunk(&self, node: &NodeName, chunk: LogChunk) {
         let (request, last) = (chunk.request, chunk.end);
         let mut inner = self.inner();
         let Some(reader) = inner.readers.get(&request) else {
             return;
         };
-        let cut_off = reader.chunks.try_send(chunk).is_err();
-        if cut_off || last {
+        let is_lagging = reader.chunks.try_send(chunk).is_err();
+        if is_lagging || last {
             inner.readers.remove(&request);
         }
         drop(inner);
-        if cut_off && !last {
+        if is_lagging && !last {
             self.send(
                 node,
                 coordinator_message::Message::LogCancel(LogCancel { request }),
@@ -469,7 +478,7 @@ impl Hub {
     }
 
     /// These members of a node have ended, and it sends what is left of what they recorded.
-    pub fn ended(&self, node: &NodeName, keys: impl IntoIterator<Item = MemberKey>) {
+    pub fn mark_ended(&self, node: &NodeName, keys: impl IntoIterator<Item = RankKey>) {
         let mut inner = self.inner();
         let keys: Vec<_> = keys
             .into_iter()
@@ -479,38 +488,38 @@ impl Hub {
     }
 
     /// All of a node's ended members of which it has something to send.
-    pub fn has_only_unsent(&self, node: &NodeName, keys: impl IntoIterator<Item = MemberKey>) {
+    pub fn set_unsent(&self, node: &NodeName, keys: impl IntoIterator<Item = RankKey>) {
         let keys = keys.into_iter().collect();
         self.inner().unsent.insert(node.clone(), keys);
     }
 
     /// The ended members of which a node has something to send; absent: it has not said so here yet.
-    pub fn unsent_on(&self, node: &NodeName) -> Option<BTreeSet<MemberKey>> {
+    pub fn unsent_on(&self, node: &NodeName) -> Option<BTreeSet<RankKey>> {
         self.inner().unsent.get(node).cloned()
     }
 
     /// Whether a node has something to send of what this ended member recorded; absent: it has not said so here yet.
-    pub fn has_unsent(&self, key: MemberKey, node: &NodeName) -> Option<bool> {
+    pub fn has_unsent(&self, key: RankKey, node: &NodeName) -> Option<bool> {
         let inner = self.inner();
         inner.unsent.get(node).map(|unsent| unsent.contains(&key))
     }
 
     /// Everything a member recorded has been relayed.
-    pub fn drained(&self, key: MemberKey) {
+    pub fn mark_drained(&self, key: RankKey) {
         let mut inner = self.inner();
         for unsent in inner.unsent.values_mut() {
             unsent.remove(&key);
         }
         if inner.drained.insert(key) {
             inner.drained_order.push_back(key);
-            if inner.drained_order.len() > DRAINED_REMEMBERED
+            if inner.drained_order.len() > MAX_DRAINED_RANKS
                 && let Some(oldest) = inner.drained_order.pop_front()
             {
                 inner.drained.remove(&oldest);
             }
         }
         drop(inner);
-        self.tell();
+        self.notify_watchers();
     }
 
     /// Told whenever a session opens.
@@ -528,8 +537,14 @@ impl LogReader {
 
 impl Drop for LogReader {
     fn drop(&mut self) {
-        if self.hub.inner().readers.remove(&self.request).is_some() {
-            self.hub.send(
+        if self
+            .sessions
+            .inner()
+            .readers
+            .remove(&self.request)
+            .is_some()
+        {
+            self.sessions.send(
                 &self.node,
                 coordinator_message::Message::LogCancel(LogCancel {
                     request: self.request,
@@ -541,16 +556,16 @@ impl Drop for LogReader {
 
 /// Has an agent of an earlier release refuse runs that it would start in another way than they ask for, because it does
 /// not read these fields: it looks for a list of packages of this name, finds none, and names it in its message.
-fn refuse_what_is_not_read(desired: &mut Desired, level: u32) {
+fn fail_unsupported_workloads(desired: &mut Desired, level: u32) {
     let workloads = desired.upsert.iter_mut();
-    for workload in workloads.filter_map(|one| one.workload.as_mut()) {
-        let list = &mut workload.requirements_path;
-        let is_bound = !workload.package_indexes.is_empty() && !list.is_empty();
+    for workload in workloads.filter_map(|assignment| assignment.workload.as_mut()) {
+        let path = &mut workload.requirements_path;
+        let uses_indexes = !workload.package_indexes.is_empty() && !path.is_empty();
         let launch = LaunchOptions::from_wire(&workload.launch).unwrap_or_default();
-        if is_bound && level < PACKAGE_INDEXES_LEVEL {
-            list.push_str(": the policy binds packages to indexes, and this node's agent is too old to keep to them");
+        if uses_indexes && level < PACKAGE_INDEXES_LEVEL {
+            path.push_str(": the policy binds packages to indexes, and this node's agent is too old to keep to them");
         } else if level < launch.feature_level() {
-            list.push_str(": this node's agent is too old for the run's options");
+            path.push_str(": this node's agent is too old for the run's options");
         }
     }
 }
@@ -561,8 +576,8 @@ mod tests {
     use platform_proto::agent::{Assignment, Workload};
     use platform_spec::RunId;
 
-    fn key(run: u64) -> MemberKey {
-        MemberKey {
+    fn key(run: u64) -> RankKey {
+        RankKey {
             run: RunId(run),
             attempt: 1,
             member: 0,
@@ -570,40 +585,44 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_has_to_send_is_known_by_its_own_word() {
-        let hub = Hub::new(RunTokens::new("a key"));
+    fn tracks_unsent_ranks_from_node_reports() {
+        let sessions = AgentSessions::new(RunTokens::new("a key"));
         let node = NodeName::new("node-1").expect("a good name");
-        assert_eq!(hub.has_unsent(key(1), &node), None, "it was not heard yet");
+        assert_eq!(
+            sessions.has_unsent(key(1), &node),
+            None,
+            "it was not heard yet"
+        );
         // A leader that took over hears of runs that ended before.
-        hub.has_only_unsent(&node, [key(1)]);
-        assert_eq!(hub.has_unsent(key(1), &node), Some(true));
-        assert_eq!(hub.has_unsent(key(2), &node), Some(false));
-        hub.ended(&node, [key(2)]);
-        hub.drained(key(1));
-        assert_eq!(hub.has_unsent(key(1), &node), Some(false));
-        assert_eq!(hub.has_unsent(key(2), &node), Some(true));
-        assert_eq!(hub.unsent_on(&node), Some(BTreeSet::from([key(2)])));
+        sessions.set_unsent(&node, [key(1)]);
+        assert_eq!(sessions.has_unsent(key(1), &node), Some(true));
+        assert_eq!(sessions.has_unsent(key(2), &node), Some(false));
+        sessions.mark_ended(&node, [key(2)]);
+        sessions.mark_drained(key(1));
+        assert_eq!(sessions.has_unsent(key(1), &node), Some(false));
+        assert_eq!(sessions.has_unsent(key(2), &node), Some(true));
+        assert_eq!(sessions.unsent_on(&node), Some(BTreeSet::from([key(2)])));
         // An end that is reported again after all was sent.
-        hub.ended(&node, [key(1)]);
-        assert_eq!(hub.has_unsent(key(1), &node), Some(false));
+        sessions.mark_ended(&node, [key(1)]);
+        assert_eq!(sessions.has_unsent(key(1), &node), Some(false));
         // Of that the agent could not tell: the session broke.
-        hub.has_only_unsent(&node, []);
-        assert_eq!(hub.has_unsent(key(2), &node), Some(false));
-        hub.cut_off_all();
-        assert_eq!(hub.has_unsent(key(2), &node), None);
+        sessions.set_unsent(&node, []);
+        assert_eq!(sessions.has_unsent(key(2), &node), Some(false));
+        sessions.disconnect_all();
+        assert_eq!(sessions.has_unsent(key(2), &node), None);
     }
 
     #[test]
-    fn an_agent_that_does_not_read_what_a_run_asks_for_refuses_it() {
-        let hub = Hub::new(RunTokens::new("a key"));
+    fn old_agent_fails_runs_with_unsupported_options() {
+        let sessions = AgentSessions::new(RunTokens::new("a key"));
         let agent = AgentIdentity {
             credential: "token-1".to_owned(),
             key_hash: None,
         };
-        let list = |level: u32, index: Option<&str>, shm_size_mib| {
+        let sent_path = |level: u32, index: Option<&str>, shm_size_mib| {
             let node = NodeName::new("node-1").expect("a good name");
             let (outgoing, mut sent) = mpsc::channel(1);
-            hub.open(&node, &agent, level, outgoing);
+            sessions.open(&node, &agent, level, outgoing);
             let workload = Workload {
                 requirements_path: "own.txt".to_owned(),
                 package_indexes: index
@@ -625,7 +644,7 @@ mod tests {
                 upsert: vec![assignment],
                 ..Desired::default()
             };
-            hub.send_desired(&node, desired);
+            sessions.send_desired(&node, desired);
             let message = sent
                 .try_recv()
                 .expect("it was sent")
@@ -638,14 +657,17 @@ mod tests {
             workload.expect("it has one").requirements_path
         };
         let index = Some("https://packages.example/simple");
-        assert_eq!(list(FEATURE_LEVEL, index, Some(1)), "own.txt");
-        assert_eq!(list(0, None, None), "own.txt");
-        for (refused, why) in [
-            (list(0, index, None), "own.txt: the policy"),
-            (list(0, None, Some(1)), "own.txt: this node's agent"),
+        assert_eq!(sent_path(FEATURE_LEVEL, index, Some(1)), "own.txt");
+        assert_eq!(sent_path(0, None, None), "own.txt");
+        for (rejected, prefix) in [
+            (sent_path(0, index, None), "own.txt: the policy"),
+            (sent_path(0, None, Some(1)), "own.txt: this node's agent"),
         ] {
             // The longest name of a file.
-            assert!(refused.starts_with(why) && refused.len() < 255, "{refused}");
+            assert!(
+                rejected.starts_with(prefix) && rejected.len() < 255,
+                "{rejected}"
+            );
         }
     }
 }

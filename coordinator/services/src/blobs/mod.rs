@@ -29,7 +29,7 @@ use tonic::{Code, Status};
 const PARTS_IN_FLIGHT: usize = 4;
 
 /// Blobs of which is remembered that a majority has them, some 10 MB.
-const MOST_REMEMBERED: usize = 100_000;
+const MAX_CACHED_HASHES: usize = 100_000;
 
 /// The blobs of a coordinator, alone or one of several.
 #[derive(Clone)]
@@ -37,13 +37,13 @@ pub struct Blobs {
     local: BlobStore,
     peers: Option<Peers>,
     /// Those that a majority is known to have. Cleared when repair finds copies missing.
-    kept: Arc<Mutex<HashSet<String>>>,
+    replicated: Arc<Mutex<HashSet<String>>>,
 }
 
 type Content = BoxStream<'static, Result<Bytes, BlobError>>;
 
 /// Where a blob is after an attempt to fetch it.
-enum Fetched {
+enum FetchOutcome {
     Stored,
     /// The local disk has no space for it, so it is read from a peer.
     Remote {
@@ -63,7 +63,7 @@ impl Blobs {
         Self {
             local,
             peers,
-            kept: Arc::default(),
+            replicated: Arc::default(),
         }
     }
 
@@ -78,8 +78,8 @@ impl Blobs {
         }
         // Apart: every submit asks, and would carry the room that a copy from elsewhere takes.
         match Box::pin(self.fetch(sha256)).await? {
-            Fetched::Remote { size_bytes, .. } => Ok(Some(size_bytes)),
-            Fetched::Stored | Fetched::Missing => self.local.size(sha256).await,
+            FetchOutcome::Remote { size_bytes, .. } => Ok(Some(size_bytes)),
+            FetchOutcome::Stored | FetchOutcome::Missing => self.local.size(sha256).await,
         }
     }
 
@@ -109,8 +109,8 @@ impl Blobs {
         match self.local.get(sha256).await {
             Err(BlobError::NotFound(_) | BlobError::Damaged { .. }) => {
                 match Box::pin(self.fetch(sha256)).await? {
-                    Fetched::Remote { content, .. } => Ok(content),
-                    Fetched::Stored | Fetched::Missing => self.local.get(sha256).await,
+                    FetchOutcome::Remote { content, .. } => Ok(content),
+                    FetchOutcome::Stored | FetchOutcome::Missing => self.local.get(sha256).await,
                 }
             }
             found => found,
@@ -136,12 +136,16 @@ impl Blobs {
     /// # Errors
     ///
     /// The disk is full, or too few coordinators answer.
-    pub async fn take<S, E>(&self, bytes: S, limit_bytes: u64) -> Result<(String, u64), BlobError>
+    pub async fn put_unhashed<S, E>(
+        &self,
+        bytes: S,
+        limit_bytes: u64,
+    ) -> Result<(String, u64), BlobError>
     where
         S: Stream<Item = Result<Bytes, E>>,
         E: std::fmt::Display,
     {
-        let (sha256, size_bytes) = self.local.take(bytes, limit_bytes).await?;
+        let (sha256, size_bytes) = self.local.put_unhashed(bytes, limit_bytes).await?;
         self.copy_to_majority(&sha256).await?;
         Ok((sha256, size_bytes))
     }
@@ -150,40 +154,42 @@ impl Blobs {
         let Some(peers) = &self.peers else {
             return Ok(());
         };
-        if self.remembered().contains(sha256) {
+        if self.replicated_hashes().contains(sha256) {
             return Ok(());
         }
-        let others = peers.others();
+        let others = peers.peer_ids();
         let local_copies = usize::from(self.local.exists(sha256).await?);
-        let mut wanted = write_quorum(others.len() + 1) - local_copies;
+        let mut needed = write_quorum(others.len() + 1) - local_copies;
         let copies = others.into_iter().map(|peer| {
             let (copier, sha256) = (self.clone(), sha256.to_owned());
             // A task of its own: it goes on when a majority is reached.
             tokio::spawn(async move { copier.copy_to(peer, &sha256).await })
         });
         let mut copies: FuturesUnordered<_> = copies.collect();
-        let mut refused = None;
-        while wanted > 0 {
+        let mut last_error = None;
+        while needed > 0 {
             match copies.next().await {
-                Some(Ok(Ok(()))) => wanted -= 1,
-                Some(Ok(Err(status))) => refused = Some(status),
-                Some(Err(error)) => refused = Some(Status::internal(error.to_string())),
+                Some(Ok(Ok(()))) => needed -= 1,
+                Some(Ok(Err(status))) => last_error = Some(status),
+                Some(Err(error)) => last_error = Some(Status::internal(error.to_string())),
                 None => {
-                    let status = refused.unwrap_or_else(|| Status::unavailable("no answer"));
+                    let status = last_error.unwrap_or_else(|| Status::unavailable("no answer"));
                     return Err(unavailable(&status));
                 }
             }
         }
-        let mut kept = self.remembered();
-        if kept.len() >= MOST_REMEMBERED {
-            kept.clear();
+        let mut replicated = self.replicated_hashes();
+        if replicated.len() >= MAX_CACHED_HASHES {
+            replicated.clear();
         }
-        kept.insert(sha256.to_owned());
+        replicated.insert(sha256.to_owned());
         Ok(())
     }
 
-    fn remembered(&self) -> MutexGuard<'_, HashSet<String>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn replicated_hashes(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.replicated
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a blob to a peer that lacks it.
@@ -198,7 +204,7 @@ impl Blobs {
         match client.get_blob(name).await {
             Err(status) if status.code() == Code::NotFound => {}
             // The beginning of its bytes: more is not asked for.
-            there => return there.map(drop),
+            result => return result.map(drop),
         }
         let mut content = self
             .local
@@ -235,13 +241,13 @@ impl Blobs {
         let Some(peers) = &self.peers else {
             return BTreeMap::new();
         };
-        let others = peers.others().into_iter();
+        let others = peers.peer_ids().into_iter();
         others
             .filter_map(|peer| Some((peer, peers.client(peer).ok()?)))
             .collect()
     }
 
-    async fn fetch(&self, sha256: &str) -> Result<Fetched, BlobError> {
+    async fn fetch(&self, sha256: &str) -> Result<FetchOutcome, BlobError> {
         self.fetch_from(sha256, self.clients().into_iter().collect())
             .await
     }
@@ -251,8 +257,8 @@ impl Blobs {
         &self,
         sha256: &str,
         sources: Vec<(u64, PeerServiceClient<Channel>)>,
-    ) -> Result<Fetched, BlobError> {
-        let mut outcome = Ok(Fetched::Missing);
+    ) -> Result<FetchOutcome, BlobError> {
+        let mut outcome = Ok(FetchOutcome::Missing);
         for (peer, mut client) in sources {
             let name = BlobName {
                 sha256: sha256.to_owned(),
@@ -276,13 +282,13 @@ impl Blobs {
                 .map_ok(|part| Bytes::from(part.content));
             let content = parts.map_err(|status| unavailable(&status)).boxed();
             if let Some(size_bytes) = size_bytes.filter(|size| !self.local.fits(*size)) {
-                return Ok(Fetched::Remote {
+                return Ok(FetchOutcome::Remote {
                     size_bytes,
                     content,
                 });
             }
             match self.local.replace(sha256, content).await {
-                Ok(()) => return Ok(Fetched::Stored),
+                Ok(()) => return Ok(FetchOutcome::Stored),
                 // That copy is damaged, or its coordinator has stopped.
                 Err(error @ (BlobError::Source(_) | BlobError::Mismatch { .. })) => {
                     outcome = Err(BlobError::Unavailable(format!(

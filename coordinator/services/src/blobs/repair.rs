@@ -2,10 +2,10 @@
 //!
 //! This file does the I/O. The rules are in `coordinator_replica::files`.
 
-use super::{Blobs, Fetched, scrub};
+use super::{Blobs, FetchOutcome, scrub};
 use coordinator_driver::DriverHandle;
 use coordinator_driver::peers::inventory;
-use coordinator_replica::files::{FileId, Health, Survey};
+use coordinator_replica::files::{FileId, FileLocations, Health};
 use coordinator_tracking::{DiskSpace, Tracking, TrackingError, blob_id, hex};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -86,12 +86,12 @@ impl Replication {
     /// Makes later surveys expect the files that the state and the database reference.
     pub async fn load_references(&self) -> Result<(), TrackingError> {
         let packages: Vec<FileId> = self.driver.read(|state| {
-            let of_runs = state.runs().values().map(|run| &run.spec.source_sha256);
-            let of_schedules = state
+            let run_sources = state.runs().values().map(|run| &run.spec.source_sha256);
+            let schedule_sources = state
                 .schedules()
                 .map(|(_, schedule)| &schedule.spec.source_sha256);
-            of_runs
-                .chain(of_schedules)
+            run_sources
+                .chain(schedule_sources)
                 .filter_map(|sha256| blob_id(sha256.as_deref()?))
                 .collect()
         });
@@ -106,7 +106,7 @@ impl Replication {
         &self,
         members: &BTreeSet<u64>,
         reachable: &BTreeSet<u64>,
-    ) -> (Survey, BTreeMap<u64, DiskSpace>) {
+    ) -> (FileLocations, BTreeMap<u64, DiskSpace>) {
         // Before the listings, or a file that is uploaded meanwhile would count as lost.
         let mut expected = self.expected.lock().await.clone();
         let mut requests = Vec::new();
@@ -135,7 +135,7 @@ impl Replication {
             stored.insert(id, inventory.stored);
             disks.extend(space.map(|space| (id, space)));
         }
-        let survey = Survey::new(members.clone(), stored, expected);
+        let survey = FileLocations::new(members.clone(), stored, expected);
         self.expected.lock().await.extend(survey.files());
         (survey, disks)
     }
@@ -221,7 +221,7 @@ impl Replication {
             metrics::gauge!("coordinator_disk_usable_bytes").set(disk.usable_bytes() as f64);
         }
         if health.under_replicated + health.unavailable > 0 {
-            self.blobs.remembered().clear();
+            self.blobs.replicated_hashes().clear();
         }
         if !disk.is_some_and(DiskSpace::is_full) {
             self.pull(repairs).await;
@@ -245,9 +245,9 @@ impl Replication {
                 copies.push(async move { self.blobs.fetch_from(&hex(&file), sources).await });
             }
             match copies.next().await {
-                Some(Ok(Fetched::Stored)) => copied += 1,
+                Some(Ok(FetchOutcome::Stored)) => copied += 1,
                 // The status shows what stays missing.
-                Some(Ok(Fetched::Remote { .. } | Fetched::Missing)) => {}
+                Some(Ok(FetchOutcome::Remote { .. } | FetchOutcome::Missing)) => {}
                 Some(Err(error)) => last_error = Some(error),
                 None => break,
             }

@@ -1,6 +1,6 @@
 //! Reads every local blob in turn, so that a damaged copy is replaced while another coordinator still has an intact one.
 
-use super::{Blobs, Fetched};
+use super::{Blobs, FetchOutcome};
 use coordinator_tracking::{BlobError, hex};
 use futures::TryStreamExt as _;
 use std::time::Duration;
@@ -34,7 +34,7 @@ async fn pass(blobs: &Blobs) -> Result<(), BlobError> {
         let sha256 = hex(&file);
         if let Err(error) = read(blobs, &sha256).await {
             metrics::counter!("coordinator_scrub_errors_total").increment(1);
-            let repaired = matches!(blobs.fetch(&sha256).await, Ok(Fetched::Stored));
+            let repaired = matches!(blobs.fetch(&sha256).await, Ok(FetchOutcome::Stored));
             tracing::error!(sha256, repaired, %error, "scrubbing found an unreadable file");
         }
     }
@@ -44,9 +44,9 @@ async fn pass(blobs: &Blobs) -> Result<(), BlobError> {
 /// The store verifies the hash as it reads, and sets a damaged copy aside.
 async fn read(blobs: &Blobs, sha256: &str) -> Result<(), BlobError> {
     let mut content = blobs.local.get(sha256).await?;
-    while let Some(piece) = content.try_next().await? {
+    while let Some(chunk) = content.try_next().await? {
         sleep(Duration::from_secs_f64(
-            piece.len() as f64 / MAX_BYTES_PER_SECOND,
+            chunk.len() as f64 / MAX_BYTES_PER_SECOND,
         ))
         .await;
     }

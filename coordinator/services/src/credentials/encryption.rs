@@ -5,7 +5,7 @@
 //! it in a file. Whoever restores a snapshot into another cluster sets the secrets anew.
 
 use super::member::Member;
-use super::secrets::{self, NoRandomness};
+use super::secrets::{self, RandomError};
 use crate::private_files;
 use crate::private_files::FileError;
 use platform_spec::TenantName;
@@ -13,27 +13,27 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use std::io::ErrorKind;
 use std::path::Path;
 
-const FILE: &str = "secrets.key";
+const KEY_FILE: &str = "secrets.key";
 /// What a key made of this is for; another use has another.
 const CONTEXT: &str = "engineersofai-platform 2026-12-21 values of tenants' secrets";
 const RECEIPT_CONTEXT: &str = "engineersofai-platform 2026-12-23 receipts of uploads";
 
 /// Closes and opens values, and signs receipts.
 #[derive(Debug, Clone)]
-pub struct Seal {
+pub struct SecretCipher {
     values: LessSafeKey,
     /// With its key, which it does not show.
     receipts: blake3::Hasher,
 }
 
-impl Seal {
+impl SecretCipher {
     /// Of this coordinator.
     ///
     /// # Errors
     ///
     /// Its key cannot be read, or not be made.
-    pub fn of(member: Option<&Member>, data_folder: &Path) -> Result<Self, FileError> {
-        Ok(Self::new(&material(member, data_folder)?))
+    pub fn load(member: Option<&Member>, data_folder: &Path) -> Result<Self, FileError> {
+        Ok(Self::new(&key_material(member, data_folder)?))
     }
 
     fn new(material: &str) -> Self {
@@ -53,41 +53,41 @@ impl Seal {
     /// # Errors
     ///
     /// The kernel gave no randomness.
-    pub fn close(
+    pub fn encrypt(
         &self,
         tenant: &TenantName,
         name: &str,
         value: &str,
-    ) -> Result<Vec<u8>, NoRandomness> {
+    ) -> Result<Vec<u8>, RandomError> {
         let nonce = secrets::random::<NONCE_LEN>()?;
-        let mut sealed = value.as_bytes().to_vec();
+        let mut ciphertext = value.as_bytes().to_vec();
         self.values
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
-                label(tenant, name),
-                &mut sealed,
+                associated_data(tenant, name),
+                &mut ciphertext,
             )
             .expect("no value comes near the 256 GiB that the cipher takes");
-        sealed.splice(0..0, nonce);
-        Ok(sealed)
+        ciphertext.splice(0..0, nonce);
+        Ok(ciphertext)
     }
 
     /// Opens what [`close`](Self::close) closed; nothing where another key did, or under another name.
-    pub fn open(&self, tenant: &TenantName, name: &str, sealed: &[u8]) -> Option<Vec<u8>> {
-        let (nonce, value) = sealed.split_first_chunk::<NONCE_LEN>()?;
+    pub fn decrypt(&self, tenant: &TenantName, name: &str, ciphertext: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, value) = ciphertext.split_first_chunk::<NONCE_LEN>()?;
         let mut value = value.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let opened = self
+        let plaintext = self
             .values
-            .open_in_place(nonce, label(tenant, name), &mut value);
-        Some(opened.ok()?.to_vec())
+            .open_in_place(nonce, associated_data(tenant, name), &mut value);
+        Some(plaintext.ok()?.to_vec())
     }
 
     /// What only a coordinator of this cluster can write: that a tenant has uploaded the blob of this hash.
     pub fn receipt(&self, tenant: &TenantName, sha256: &str) -> [u8; blake3::OUT_LEN] {
-        let said = format!("{tenant}\n{sha256}");
+        let message = format!("{tenant}\n{sha256}");
         let mut hasher = self.receipts.clone();
-        hasher.update(said.as_bytes()).finalize().into()
+        hasher.update(message.as_bytes()).finalize().into()
     }
 }
 
@@ -96,21 +96,21 @@ impl Seal {
 /// # Errors
 ///
 /// It cannot be read, or not be made.
-pub fn material(member: Option<&Member>, data_folder: &Path) -> Result<String, FileError> {
+pub fn key_material(member: Option<&Member>, data_folder: &Path) -> Result<String, FileError> {
     let material = match member {
-        Some(member) => member.authority.key_pem().to_owned(),
-        None => kept(data_folder)?,
+        Some(member) => member.ca.key_pem().to_owned(),
+        None => load_or_create_key(data_folder)?,
     };
     Ok(material.trim().to_owned())
 }
 
 /// Neither name can hold a line feed.
-fn label(tenant: &TenantName, name: &str) -> Aad<Vec<u8>> {
+fn associated_data(tenant: &TenantName, name: &str) -> Aad<Vec<u8>> {
     Aad::from(format!("{tenant}\n{name}").into_bytes())
 }
 
-fn kept(data_folder: &Path) -> Result<String, FileError> {
-    let path = data_folder.join(FILE);
+fn load_or_create_key(data_folder: &Path) -> Result<String, FileError> {
+    let path = data_folder.join(KEY_FILE);
     let file_error = |source| FileError {
         path: path.clone(),
         source,
@@ -139,46 +139,49 @@ mod tests {
     }
 
     #[test]
-    fn a_value_opens_with_the_same_key_under_its_own_name_alone() {
-        let (seal, other) = (Seal::new("one"), Seal::new("other"));
+    fn decryption_requires_same_key_tenant_and_name() {
+        let (cipher, other) = (SecretCipher::new("one"), SecretCipher::new("other"));
         let (nlp, vision) = (tenant("nlp"), tenant("vision"));
-        let sealed = seal.close(&nlp, "KEY", "s3cret").unwrap();
-        assert_eq!(seal.open(&nlp, "KEY", &sealed).unwrap(), b"s3cret");
-        assert!(!sealed.windows(6).any(|part| part == b"s3cret"));
-        assert_eq!(other.open(&nlp, "KEY", &sealed), None);
-        assert_eq!(seal.open(&vision, "KEY", &sealed), None);
-        assert_eq!(seal.open(&nlp, "KEY2", &sealed), None);
-        let mut changed = sealed.clone();
+        let ciphertext = cipher.encrypt(&nlp, "KEY", "s3cret").unwrap();
+        assert_eq!(cipher.decrypt(&nlp, "KEY", &ciphertext).unwrap(), b"s3cret");
+        assert!(!ciphertext.windows(6).any(|part| part == b"s3cret"));
+        assert_eq!(other.decrypt(&nlp, "KEY", &ciphertext), None);
+        assert_eq!(cipher.decrypt(&vision, "KEY", &ciphertext), None);
+        assert_eq!(cipher.decrypt(&nlp, "KEY2", &ciphertext), None);
+        let mut changed = ciphertext.clone();
         changed[NONCE_LEN] ^= 1;
-        assert_eq!(seal.open(&nlp, "KEY", &changed), None);
-        assert_eq!(seal.open(&nlp, "KEY", &sealed[..5]), None);
-        let again = seal.close(&nlp, "KEY", "s3cret").unwrap();
-        assert_ne!(again, sealed, "nobody sees that a value came back");
+        assert_eq!(cipher.decrypt(&nlp, "KEY", &changed), None);
+        assert_eq!(cipher.decrypt(&nlp, "KEY", &ciphertext[..5]), None);
+        let again = cipher.encrypt(&nlp, "KEY", "s3cret").unwrap();
+        assert_ne!(again, ciphertext, "nobody sees that a value came back");
     }
 
     #[test]
-    fn a_receipt_is_of_one_tenant_one_blob_and_one_key() {
-        let (seal, other) = (Seal::new("one"), Seal::new("other"));
-        let receipt = seal.receipt(&tenant("nlp"), "ab");
-        assert_eq!(receipt, Seal::new("one").receipt(&tenant("nlp"), "ab"));
-        assert_ne!(receipt, seal.receipt(&tenant("vision"), "ab"));
-        assert_ne!(receipt, seal.receipt(&tenant("nlp"), "ac"));
+    fn receipt_is_bound_to_tenant_blob_and_key() {
+        let (cipher, other) = (SecretCipher::new("one"), SecretCipher::new("other"));
+        let receipt = cipher.receipt(&tenant("nlp"), "ab");
+        assert_eq!(
+            receipt,
+            SecretCipher::new("one").receipt(&tenant("nlp"), "ab")
+        );
+        assert_ne!(receipt, cipher.receipt(&tenant("vision"), "ab"));
+        assert_ne!(receipt, cipher.receipt(&tenant("nlp"), "ac"));
         assert_ne!(receipt, other.receipt(&tenant("nlp"), "ab"));
     }
 
     #[test]
-    fn who_serves_alone_opens_after_a_restart_what_it_closed_before() {
+    fn standalone_key_survives_restart() {
         use std::os::unix::fs::PermissionsExt as _;
         let folder = tempfile::tempdir().unwrap();
         let nlp = tenant("nlp");
-        let seal = Seal::of(None, folder.path()).unwrap();
-        let sealed = seal.close(&nlp, "KEY", "s3cret").unwrap();
-        let path = folder.path().join(FILE);
+        let cipher = SecretCipher::load(None, folder.path()).unwrap();
+        let ciphertext = cipher.encrypt(&nlp, "KEY", "s3cret").unwrap();
+        let path = folder.path().join(KEY_FILE);
         let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        let again = Seal::of(None, folder.path()).unwrap();
-        assert_eq!(again.open(&nlp, "KEY", &sealed).unwrap(), b"s3cret");
+        let again = SecretCipher::load(None, folder.path()).unwrap();
+        assert_eq!(again.decrypt(&nlp, "KEY", &ciphertext).unwrap(), b"s3cret");
         std::fs::write(&path, "cut").unwrap();
-        assert!(Seal::of(None, folder.path()).is_err());
+        assert!(SecretCipher::load(None, folder.path()).is_err());
     }
 }

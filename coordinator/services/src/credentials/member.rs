@@ -7,13 +7,14 @@ use super::secrets;
 use crate::private_files;
 use crate::private_files::FileError;
 use coordinator_driver::DriverHandle;
-use coordinator_driver::storage::Beginning;
+use coordinator_driver::storage::StartMode;
 use http::Method;
 use platform_proto::http::{ClusterView, CoordinatorAnnouncement, JoinAnswer};
 use platform_spec::FEATURE_LEVEL;
 use platform_transport::{
-    Authority, CallError, Certificate, Connector, Identity, JoinToken, LIFETIME, Party, Request,
-    Subject, TransportError, call, client_config, connector, join,
+    CERTIFICATE_LIFETIME, CallError, Certificate, CertificateAuthority, Connector, Identity,
+    JoinToken, Party, SigningRequest, Subject, TransportError, call, client_config, connector,
+    join,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,23 +25,23 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 const FOLDER: &str = "member";
-const BEGUN: &str = "begun";
+const STARTED_MARKER: &str = "begun";
 /// Between two tries to tell the leader of a new address or program.
-const ANNOUNCE_AGAIN: Duration = Duration::from_secs(5);
+const ANNOUNCE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A coordinator of a cluster.
 pub struct Member {
     /// What is written in `member.json`.
-    pub card: Card,
+    pub info: MemberInfo,
     /// Signs certificates.
-    pub authority: Authority,
+    pub ca: CertificateAuthority,
     /// Its own certificate.
     pub identity: Arc<Identity>,
 }
 
 /// Who it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Card {
+pub struct MemberInfo {
     /// Its id.
     pub id: u64,
     /// Id of its credential.
@@ -64,7 +65,7 @@ pub enum MemberError {
     },
     /// The folder has served without a cluster.
     #[error("{} holds a coordinator that serves alone", folder.display())]
-    Alone {
+    Standalone {
         /// Its folder.
         folder: PathBuf,
     },
@@ -72,7 +73,7 @@ pub enum MemberError {
     #[error(
         "the log of coordinator {id} is gone from {}: it must not vote as if it had never been", folder.display()
     )]
-    Forgotten {
+    LogMissing {
         /// Its folder.
         folder: PathBuf,
         /// Its id.
@@ -83,7 +84,7 @@ pub enum MemberError {
     File(#[from] FileError),
     /// No id could be generated.
     #[error(transparent)]
-    Random(#[from] secrets::NoRandomness),
+    Random(#[from] secrets::RandomError),
     /// Certificates.
     #[error(transparent)]
     Transport(#[from] TransportError),
@@ -98,17 +99,17 @@ impl Member {
     /// # Errors
     ///
     /// The folder is in use, or cannot be written.
-    pub fn found(data_folder: &Path, address: &str) -> Result<Self, MemberError> {
+    pub fn bootstrap(data_folder: &Path, address: &str) -> Result<Self, MemberError> {
         check_unused(data_folder)?;
-        let authority = Authority::new(SystemTime::now())?;
-        let card = Card {
+        let ca = CertificateAuthority::new(SystemTime::now())?;
+        let info = MemberInfo {
             id: 1,
             credential: secrets::credential_id()?,
             address: address.to_owned(),
             coordinators: BTreeMap::new(),
         };
-        write(data_folder, &card, &authority)?;
-        Self::begin(card, authority)
+        write(data_folder, &info, &ca)?;
+        Self::with_new_certificate(info, ca)
     }
 
     /// Joins a cluster by a token.
@@ -118,33 +119,40 @@ impl Member {
     /// The folder is in use, the token does not let it in, or nobody answers.
     pub async fn join(
         data_folder: &Path,
-        at: &str,
+        join_address: &str,
         token: &JoinToken,
         address: &str,
     ) -> Result<Self, MemberError> {
         check_unused(data_folder)?;
-        let (_, answer) = join(at, token, Some(address.to_owned()), None, FEATURE_LEVEL).await?;
+        let (_, response) = join(
+            join_address,
+            token,
+            Some(address.to_owned()),
+            None,
+            FEATURE_LEVEL,
+        )
+        .await?;
         let JoinAnswer {
             credential,
-            authority,
+            authority: ca,
             coordinators,
-            coordinator: Some(newcomer),
+            coordinator: Some(assigned),
             ..
-        } = answer
+        } = response
         else {
-            let why = "it did not say who we are".to_owned();
-            let address = at.to_owned();
-            return Err(CallError::Silent { address, why }.into());
+            let reason = "it did not say who we are".to_owned();
+            let address = join_address.to_owned();
+            return Err(CallError::Unavailable { address, reason }.into());
         };
-        let authority = Authority::from_pem(&authority, &newcomer.authority_key)?;
-        let card = Card {
-            id: newcomer.id,
+        let ca = CertificateAuthority::from_pem(&ca, &assigned.authority_key)?;
+        let info = MemberInfo {
+            id: assigned.id,
             credential,
             address: address.to_owned(),
             coordinators,
         };
-        write(data_folder, &card, &authority)?;
-        Self::begin(card, authority)
+        write(data_folder, &info, &ca)?;
+        Self::with_new_certificate(info, ca)
     }
 
     /// What the folder holds; `None` where it serves alone.
@@ -157,31 +165,30 @@ impl Member {
         if !folder.join("member.json").exists() {
             return Ok(None);
         }
-        let card = read(&folder, "member.json")?;
-        let card: Card = serde_json::from_str(&card)
+        let info = read(&folder, "member.json")?;
+        let info: MemberInfo = serde_json::from_str(&info)
             .map_err(|error| file_error(&folder.join("member.json"))(error.into()))?;
-        let authority = Authority::from_pem(
+        let ca = CertificateAuthority::from_pem(
             &read(&folder, "authority.pem")?,
             &read(&folder, "authority.key")?,
         )?;
-        Self::begin(card, authority).map(Some)
+        Self::with_new_certificate(info, ca).map(Some)
     }
 
     /// Whoever holds the authority needs nobody for a certificate: each start makes a new one.
-    fn begin(card: Card, authority: Authority) -> Result<Self, MemberError> {
-        let request = Request::new()?;
-        let certificate = certify(&authority, &card, &request.request_pem)?;
-        let identity = Identity::new(authority.certificate_pem(), &certificate, &request.key_pem)?;
-        Ok(Self {
-            card,
-            authority,
-            identity,
-        })
+    fn with_new_certificate(
+        info: MemberInfo,
+        ca: CertificateAuthority,
+    ) -> Result<Self, MemberError> {
+        let request = SigningRequest::new()?;
+        let certificate = issue_certificate(&ca, &info, &request.request_pem)?;
+        let identity = Identity::new(ca.certificate_pem(), &certificate, &request.key_pem)?;
+        Ok(Self { info, ca, identity })
     }
 
     /// Whether it began the cluster.
-    pub fn is_founder(&self) -> bool {
-        self.card.coordinators.is_empty()
+    pub fn is_bootstrap_member(&self) -> bool {
+        self.info.coordinators.is_empty()
     }
 
     /// How its log begins when there is none.
@@ -190,23 +197,23 @@ impl Member {
     ///
     /// There was one, and it is gone: what this coordinator has agreed to is forgotten, so it must not
     /// vote as if it had never been.
-    pub fn beginning(&self, data_folder: &Path) -> Result<Beginning, MemberError> {
-        if self.has_begun(data_folder) && !data_folder.join("raft").join("snapshots").exists() {
-            return Err(MemberError::Forgotten {
+    pub fn start_mode(&self, data_folder: &Path) -> Result<StartMode, MemberError> {
+        if self.has_started(data_folder) && !data_folder.join("raft").join("snapshots").exists() {
+            return Err(MemberError::LogMissing {
                 folder: data_folder.to_owned(),
-                id: self.card.id,
+                id: self.info.id,
             });
         }
-        Ok(if self.is_founder() {
-            Beginning::Alone
+        Ok(if self.is_bootstrap_member() {
+            StartMode::Bootstrap
         } else {
-            Beginning::Joining
+            StartMode::Join
         })
     }
 
     /// Whether it has served before.
-    pub fn has_begun(&self, data_folder: &Path) -> bool {
-        data_folder.join(FOLDER).join(BEGUN).exists()
+    pub fn has_started(&self, data_folder: &Path) -> bool {
+        data_folder.join(FOLDER).join(STARTED_MARKER).exists()
     }
 
     /// From now on its log must be there.
@@ -214,8 +221,8 @@ impl Member {
     /// # Errors
     ///
     /// What the disk says.
-    pub fn note_begun(&self, data_folder: &Path) -> Result<(), MemberError> {
-        let path = data_folder.join(FOLDER).join(BEGUN);
+    pub fn mark_started(&self, data_folder: &Path) -> Result<(), MemberError> {
+        let path = data_folder.join(FOLDER).join(STARTED_MARKER);
         private_files::write_private(&path, b"").map_err(file_error(&path))?;
         Ok(())
     }
@@ -245,25 +252,25 @@ impl Member {
     ///
     /// The kernel gave no randomness.
     pub fn renew(&self) -> Result<(), TransportError> {
-        let request = Request::new()?;
-        let certificate = certify(&self.authority, &self.card, &request.request_pem)?;
+        let request = SigningRequest::new()?;
+        let certificate = issue_certificate(&self.ca, &self.info, &request.request_pem)?;
         self.identity.renew(&certificate, &request.key_pem)
     }
 }
 
 /// Renews the certificate at half of its life, and tells the cluster where this coordinator is and what
 /// its program supports, when that has changed.
-pub async fn keep(member: Arc<Member>, driver: DriverHandle, shutdown: CancellationToken) {
-    let mut renewals = tokio::time::interval(LIFETIME / 2);
+pub async fn maintain(member: Arc<Member>, driver: DriverHandle, shutdown: CancellationToken) {
+    let mut renewals = tokio::time::interval(CERTIFICATE_LIFETIME / 2);
     renewals.tick().await;
     let mut applied = driver.watch();
     loop {
         applied.borrow_and_update();
         let is_announced = driver.read(|state| {
-            let known = state.cluster().coordinators.get(&member.card.id);
+            let known = state.cluster().coordinators.get(&member.info.id);
             // One that is not known yet, or any more, has nothing to say.
             known.is_none_or(|known| {
-                known.address == member.card.address && known.feature_level == FEATURE_LEVEL
+                known.address == member.info.address && known.feature_level == FEATURE_LEVEL
             })
         });
         let retry = if is_announced {
@@ -281,7 +288,7 @@ pub async fn keep(member: Arc<Member>, driver: DriverHandle, shutdown: Cancellat
                     tracing::error!(%error, "no new certificate; the old one holds for half a day more");
                 }
             }
-            () = tokio::time::sleep(ANNOUNCE_AGAIN), if retry.is_some() => {}
+            () = tokio::time::sleep(ANNOUNCE_RETRY_INTERVAL), if retry.is_some() => {}
             changed = applied.changed(), if retry.is_none() => if changed.is_err() {
                 return;
             },
@@ -292,23 +299,27 @@ pub async fn keep(member: Arc<Member>, driver: DriverHandle, shutdown: Cancellat
 /// Asks itself, and with it whoever leads.
 async fn announce(member: &Member) -> Result<(), MemberError> {
     let announcement = CoordinatorAnnouncement {
-        address: member.card.address.clone(),
+        address: member.info.address.clone(),
         feature_level: FEATURE_LEVEL,
     };
     let path = "/v1/cluster/self";
-    let to = &member.card.address;
+    let to = &member.info.address;
     let _: ClusterView = call(member.connector()?, to, Method::PUT, path, &announcement).await?;
     Ok(())
 }
 
-fn certify(authority: &Authority, card: &Card, request: &str) -> Result<String, TransportError> {
+fn issue_certificate(
+    ca: &CertificateAuthority,
+    info: &MemberInfo,
+    request: &str,
+) -> Result<String, TransportError> {
     let subject = Subject {
-        party: Party::Coordinator(card.id),
-        credential: card.credential.clone(),
+        party: Party::Coordinator(info.id),
+        credential: info.credential.clone(),
     };
-    let host = card.address.rsplit_once(':').map_or("", |(host, _)| host);
+    let host = info.address.rsplit_once(':').map_or("", |(host, _)| host);
     let hosts = [host, "localhost", "127.0.0.1"].map(str::to_owned);
-    authority.certify(request, &subject, &hosts, SystemTime::now())
+    ca.issue(request, &subject, &hosts, SystemTime::now())
 }
 
 /// Checks that a data folder belongs to no coordinator yet.
@@ -320,11 +331,11 @@ pub fn check_unused(data_folder: &Path) -> Result<(), MemberError> {
     if let Some(member) = Member::load(data_folder)? {
         return Err(MemberError::Exists {
             folder: data_folder.to_owned(),
-            id: member.card.id,
+            id: member.info.id,
         });
     }
     if data_folder.join("raft").exists() {
-        return Err(MemberError::Alone {
+        return Err(MemberError::Standalone {
             folder: data_folder.to_owned(),
         });
     }
@@ -332,14 +343,18 @@ pub fn check_unused(data_folder: &Path) -> Result<(), MemberError> {
 }
 
 /// The card last: with it the folder is a member's.
-fn write(data_folder: &Path, card: &Card, authority: &Authority) -> Result<(), MemberError> {
+fn write(
+    data_folder: &Path,
+    info: &MemberInfo,
+    ca: &CertificateAuthority,
+) -> Result<(), MemberError> {
     let folder = data_folder.join(FOLDER);
     crate::private_files::private_folder(&folder)?;
-    let text = serde_json::to_string_pretty(card)
+    let text = serde_json::to_string_pretty(info)
         .map_err(|error| file_error(&folder.join("member.json"))(error.into()))?;
     for (name, content) in [
-        ("authority.pem", authority.certificate_pem()),
-        ("authority.key", authority.key_pem()),
+        ("authority.pem", ca.certificate_pem()),
+        ("authority.key", ca.key_pem()),
         ("member.json", &text),
     ] {
         let path = folder.join(name);

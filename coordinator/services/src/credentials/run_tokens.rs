@@ -6,7 +6,7 @@
 use blake3::Hash;
 use coordinator_core::state::State;
 use platform_proto::agent::Desired;
-use platform_spec::{Epoch, MemberPhase, Role, RunId, TenantName, UserName};
+use platform_spec::{Epoch, RankPhase, Role, RunId, TenantName, UserName};
 
 /// Secret scanners can know it, as they know `plt_` of people's tokens.
 const PREFIX: &str = "plr_";
@@ -25,7 +25,7 @@ impl std::fmt::Debug for RunTokens {
 
 /// For whom such a token speaks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Speaker {
+pub struct RunPrincipal {
     /// Who submitted the run.
     pub user: UserName,
     /// Whom it is charged to.
@@ -50,7 +50,7 @@ impl RunTokens {
     }
 
     /// Gives a token to each run that an agent is told of. Replicas serve whoever asks them, and get none.
-    pub fn give(&self, desired: &mut Desired) {
+    pub fn issue(&self, desired: &mut Desired) {
         for assignment in &mut desired.upsert {
             let run = assignment.key.as_ref().map(|key| key.run);
             let workload = assignment.workload.as_mut();
@@ -61,26 +61,26 @@ impl RunTokens {
     }
 
     /// The run and epoch of a token that was made with this key.
-    pub fn read(&self, token: &str) -> Option<(RunId, Epoch)> {
+    pub fn verify(&self, token: &str) -> Option<(RunId, Epoch)> {
         let mut parts = token.strip_prefix(PREFIX)?.splitn(3, '-');
         let run = parts.next()?.parse().ok()?;
         let epoch = parts.next()?.parse().ok()?;
         // Hashes are compared in constant time.
-        let is_ours = Hash::from_hex(parts.next()?).ok()? == self.hash(run, epoch);
-        is_ours.then_some((RunId(run), Epoch(epoch)))
+        let is_valid = Hash::from_hex(parts.next()?).ok()? == self.hash(run, epoch);
+        is_valid.then_some((RunId(run), Epoch(epoch)))
     }
 }
 
 /// For whom a run speaks while this epoch of it lives.
-pub fn speaker(state: &State, run: RunId, epoch: Epoch, now_us: u64) -> Option<Speaker> {
+pub fn principal(state: &State, run: RunId, epoch: Epoch, now_us: u64) -> Option<RunPrincipal> {
     let run = state.runs().get(&run)?;
     let attempt = run.last_attempt()?;
-    let mut members = attempt.members.iter();
-    if attempt.epoch != epoch || members.all(|member| member.phase == MemberPhase::Ended) {
+    let mut ranks = attempt.members.iter();
+    if attempt.epoch != epoch || ranks.all(|rank| rank.phase == RankPhase::Ended) {
         return None;
     }
-    let role = state.role_of(&run.user, run.users_tenant(), now_us)?;
-    Some(Speaker {
+    let role = state.role_of(&run.user, run.submitter_tenant(), now_us)?;
+    Some(RunPrincipal {
         user: run.user.clone(),
         tenant: run.tenant.clone(),
         role: role.min(Role::Member),
@@ -110,28 +110,28 @@ mod tests {
     }
 
     #[test]
-    fn a_run_gets_a_token_that_the_same_key_alone_knows_again_and_a_replica_gets_none() {
+    fn runs_get_unforgeable_tokens_and_replicas_get_none() {
         let (tokens, others) = (RunTokens::new("one"), RunTokens::new("other"));
         let mut desired = Desired {
             upsert: vec![assignment(17, 3, false), assignment(18, 4, true)],
             ..Desired::default()
         };
-        tokens.give(&mut desired);
-        let given = desired.upsert.into_iter().filter_map(|one| one.workload);
-        let given: Vec<String> = given.map(|workload| workload.token).collect();
-        assert_eq!(tokens.read(&given[0]), Some((RunId(17), Epoch(3))));
-        assert_eq!(given[1], "");
-        assert_eq!(others.read(&given[0]), None);
+        tokens.issue(&mut desired);
+        let issued = desired.upsert.into_iter().filter_map(|one| one.workload);
+        let issued: Vec<String> = issued.map(|workload| workload.token).collect();
+        assert_eq!(tokens.verify(&issued[0]), Some((RunId(17), Epoch(3))));
+        assert_eq!(issued[1], "");
+        assert_eq!(others.verify(&issued[0]), None);
         for forged in [
-            given[0].replacen("17", "18", 1),
-            given[0].replacen("-3-", "-4-", 1),
-            given[0].to_uppercase(),
-            given[0][..given[0].len() - 1].to_owned(),
+            issued[0].replacen("17", "18", 1),
+            issued[0].replacen("-3-", "-4-", 1),
+            issued[0].to_uppercase(),
+            issued[0][..issued[0].len() - 1].to_owned(),
             "plr_17-3-".to_owned(),
             "plr_".to_owned(),
             String::new(),
         ] {
-            assert_eq!(tokens.read(&forged), None, "{forged}");
+            assert_eq!(tokens.verify(&forged), None, "{forged}");
         }
     }
 }

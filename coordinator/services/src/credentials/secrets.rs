@@ -3,10 +3,10 @@
 /// No randomness could be had from the kernel.
 #[derive(Debug, thiserror::Error)]
 #[error("the kernel gave no random bytes: {0}")]
-pub struct NoRandomness(String);
+pub struct RandomError(String);
 
-impl From<NoRandomness> for std::io::Error {
-    fn from(error: NoRandomness) -> Self {
+impl From<RandomError> for std::io::Error {
+    fn from(error: RandomError) -> Self {
         Self::other(error)
     }
 }
@@ -17,39 +17,39 @@ pub fn hash_secret(secret: &str) -> String {
 }
 
 /// So many bytes that nobody can guess.
-pub fn random<const BYTES: usize>() -> Result<[u8; BYTES], NoRandomness> {
+pub fn random<const BYTES: usize>() -> Result<[u8; BYTES], RandomError> {
     let mut random = [0; BYTES];
-    getrandom::fill(&mut random).map_err(|error| NoRandomness(error.to_string()))?;
+    getrandom::fill(&mut random).map_err(|error| RandomError(error.to_string()))?;
     Ok(random)
 }
 
 /// The same as hexadecimal digits, two for each.
-pub fn random_hex<const BYTES: usize>() -> Result<String, NoRandomness> {
+pub fn random_hex<const BYTES: usize>() -> Result<String, RandomError> {
     let random = random::<BYTES>()?;
     Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// A fresh bearer token: 256 random bits, with a prefix that secret scanners can know.
-pub fn token_secret() -> Result<String, NoRandomness> {
+pub fn token_secret() -> Result<String, RandomError> {
     Ok(format!("plt_{}", random_hex::<32>()?))
 }
 
 /// A fresh id of a token.
-pub fn token_id() -> Result<String, NoRandomness> {
+pub fn token_id() -> Result<String, RandomError> {
     Ok(format!("token-{}", random_hex::<6>()?))
 }
 
 /// A fresh id of a credential.
-pub fn credential_id() -> Result<String, NoRandomness> {
+pub fn credential_id() -> Result<String, RandomError> {
     random_hex::<8>()
 }
 
 /// A number that nobody can guess.
-pub fn number() -> Result<u64, NoRandomness> {
-    getrandom::u64().map_err(|error| NoRandomness(error.to_string()))
+pub fn random_u64() -> Result<u64, RandomError> {
+    getrandom::u64().map_err(|error| RandomError(error.to_string()))
 }
 
 /// The secret of a fresh join token: 256 random bits.
-pub fn join_secret() -> Result<String, NoRandomness> {
+pub fn join_secret() -> Result<String, RandomError> {
     random_hex::<32>()
 }

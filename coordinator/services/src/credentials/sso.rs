@@ -1,18 +1,18 @@
 //! What the API and the leader share for sign-on: the client of the provider, and the sealing of its secrets.
 
-use super::encryption::Seal;
-use super::secrets::NoRandomness;
-use coordinator_admission::Refusal;
+use super::encryption::SecretCipher;
+use super::secrets::RandomError;
+use coordinator_admission::Rejection;
 use coordinator_core::sso::Profile;
 use coordinator_core::state::State;
-use coordinator_sso::{Person, Provider, Registration};
-use platform_proto::http::SIGN_ON_CALLBACK;
+use coordinator_sso::{ClientRegistration, Provider, SsoIdentity};
+use platform_proto::http::SSO_CALLBACK_PATH;
 use platform_spec::{SignOnSettings, TenantName};
 
 /// What a sealed value is. It opens only as the same thing, and only for the same issuer and client id, so that a change
 /// of the settings cannot send a secret to another provider.
 #[derive(Clone, Copy)]
-pub enum Sealed<'a> {
+pub enum SsoSecretKind<'a> {
     /// The platform's client secret.
     ClientSecret,
     /// The refresh token of this subject.
@@ -22,69 +22,72 @@ pub enum Sealed<'a> {
 }
 
 /// The coordinator as a client of the provider.
-pub struct SignOnClient {
+pub struct SsoClient {
     /// Makes the requests.
     pub provider: Provider,
-    seal: Seal,
+    cipher: SecretCipher,
 }
 
 /// The name under which a value is sealed. No secret of a tenant has a name with spaces.
-fn label(settings: &SignOnSettings, what: Sealed<'_>) -> String {
+fn label(settings: &SignOnSettings, kind: SsoSecretKind<'_>) -> String {
     let client = format!("sign-on {:?} {:?}", settings.issuer, settings.client_id);
-    match what {
-        Sealed::ClientSecret => format!("{client} secret"),
-        Sealed::RefreshToken(subject) => format!("{client} refresh {subject:?}"),
-        Sealed::Ticket => format!("{client} ticket"),
+    match kind {
+        SsoSecretKind::ClientSecret => format!("{client} secret"),
+        SsoSecretKind::RefreshToken(subject) => format!("{client} refresh {subject:?}"),
+        SsoSecretKind::Ticket => format!("{client} ticket"),
     }
 }
 
-impl SignOnClient {
+impl SsoClient {
     /// A client that seals with this key.
-    pub fn new(seal: Seal) -> Self {
+    pub fn new(cipher: SecretCipher) -> Self {
         let provider = Provider::default();
-        Self { provider, seal }
+        Self { provider, cipher }
     }
 
     /// Seals a value.
-    pub fn close(
+    pub fn encrypt(
         &self,
         settings: &SignOnSettings,
-        what: Sealed<'_>,
+        kind: SsoSecretKind<'_>,
         value: &str,
-    ) -> Result<Vec<u8>, NoRandomness> {
-        self.seal
-            .close(&TenantName::default_tenant(), &label(settings, what), value)
+    ) -> Result<Vec<u8>, RandomError> {
+        self.cipher
+            .encrypt(&TenantName::default_tenant(), &label(settings, kind), value)
     }
 
     /// Opens what [`Self::close`] has sealed.
-    pub fn open(
+    pub fn decrypt(
         &self,
         settings: &SignOnSettings,
-        what: Sealed<'_>,
-        sealed: &[u8],
+        kind: SsoSecretKind<'_>,
+        ciphertext: &[u8],
     ) -> Option<String> {
-        let opened = self.seal.open(
+        let plaintext = self.cipher.decrypt(
             &TenantName::default_tenant(),
-            &label(settings, what),
-            sealed,
+            &label(settings, kind),
+            ciphertext,
         );
-        String::from_utf8(opened?).ok()
+        String::from_utf8(plaintext?).ok()
     }
 
     /// The current settings, and the same as the provider's client needs them.
-    pub fn registration(&self, state: &State) -> Result<(SignOnSettings, Registration), Refusal> {
-        let settings = state.sign_on_settings()?;
-        let client_secret = state.sealed_client_secret().map(|sealed| {
-            self.open(settings, Sealed::ClientSecret, sealed).ok_or_else(|| {
-                Refusal::refused("the client secret was sealed by another cluster")
+    pub fn registration(
+        &self,
+        state: &State,
+    ) -> Result<(SignOnSettings, ClientRegistration), Rejection> {
+        let settings = state.sso_settings()?;
+        let client_secret = state.encrypted_client_secret().map(|ciphertext| {
+            self.decrypt(settings, SsoSecretKind::ClientSecret, ciphertext).ok_or_else(|| {
+                Rejection::refused("the client secret was sealed by another cluster")
                     .hint("a platform administrator sets it again: platform sso set --client-secret-file FILE")
             })
         });
-        let registration = Registration {
+        let registration = ClientRegistration {
             issuer: settings.issuer.clone(),
             client_id: settings.client_id.clone(),
             client_secret: client_secret.transpose()?,
-            redirect_url: format!("{}{SIGN_ON_CALLBACK}", settings.public_url),
+            redirect_url: format!("{}{SSO_CALLBACK_PATH}", settings.public_url),
             scopes: settings.scopes.clone(),
             prompt: settings.prompt.clone(),
             user_claim: settings.user_claim.clone(),
@@ -95,7 +98,7 @@ impl SignOnClient {
 }
 
 /// A person as the log stores them.
-pub fn profile(person: Person) -> Box<Profile> {
+pub fn profile(person: SsoIdentity) -> Box<Profile> {
     Box::new(Profile {
         subject: person.subject,
         email: person.email,

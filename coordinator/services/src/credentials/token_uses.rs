@@ -17,19 +17,19 @@ impl TokenUses {
     }
 
     /// Notes a use.
-    pub fn note(&self, token: &str, now_us: u64) {
+    pub fn record(&self, token: &str, now_us: u64) {
         self.lock().insert(token.to_owned(), now_us);
     }
 
     /// The last use of a token.
     pub fn last_us(&self, state: &State, token: &str) -> Option<u64> {
-        let noted_us = self.lock().get(token).copied();
-        noted_us.max(state.last_use_us(token))
+        let buffered_us = self.lock().get(token).copied();
+        buffered_us.max(state.last_use_us(token))
     }
 
     /// The uses to store now: the first of a token, one that is much newer than the stored one, and the last of a token
     /// that has gone quiet.
-    pub fn due(
+    pub fn take_due(
         &self,
         stored_us: &dyn Fn(&str) -> Option<u64>,
         now_us: u64,
@@ -52,15 +52,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_in_constant_use_is_stored_once_an_hour() {
+    fn constantly_used_token_is_stored_hourly() {
         const MINUTE_US: u64 = 60 * 1_000_000;
         let (uses, mut stored) = (TokenUses::default(), Vec::<u64>::new());
         for minute in 0..200 {
             if minute <= 130 {
-                uses.note("token-1", minute * MINUTE_US);
+                uses.record("token-1", minute * MINUTE_US);
             }
             let last_us = stored.last().map(|minute| minute * MINUTE_US);
-            let due = uses.due(&|_| last_us, minute * MINUTE_US);
+            let due = uses.take_due(&|_| last_us, minute * MINUTE_US);
             stored.extend(due.into_values().map(|used_us| used_us / MINUTE_US));
         }
         assert_eq!(stored, [0, 60, 120, 130]);

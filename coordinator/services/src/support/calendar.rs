@@ -49,7 +49,7 @@ fn timestamp(at_us: u64) -> Timestamp {
 }
 
 /// A time for people: `Tue 2027-01-12 14:00 Europe/Berlin`.
-pub fn in_words(at_us: u64, zone: &TimeZone) -> String {
+pub fn format_local_time(at_us: u64, zone: &TimeZone) -> String {
     let at = timestamp(at_us).to_zoned_datetime(zone.clone());
     let name = zone.iana_name().unwrap_or("UTC");
     format!("{} {name}", at.strftime("%a %Y-%m-%d %H:%M"))
@@ -57,13 +57,13 @@ pub fn in_words(at_us: u64, zone: &TimeZone) -> String {
 
 /// Which of the coming events, given as number and start in that order, is announced. It is the next one. If that was
 /// announced last time, another within a week goes first: weekly office hours would otherwise hide everything else.
-pub fn announced(coming: &[(u64, u64)], last: Option<u64>, now_us: u64) -> Option<u64> {
-    let mut this_week = coming
+pub fn event_to_announce(upcoming: &[(u64, u64)], last: Option<u64>, now_us: u64) -> Option<u64> {
+    let mut this_week = upcoming
         .iter()
         .filter(|(_, start_us)| *start_us < now_us + WEEK_US);
     let chosen = this_week
         .find(|(id, _)| Some(*id) != last)
-        .or(coming.first());
+        .or(upcoming.first());
     chosen.map(|(id, _)| *id)
 }
 
@@ -76,7 +76,7 @@ mod tests {
     use platform_spec::CalendarKind;
 
     #[test]
-    fn an_event_repeats_at_its_local_time_until_its_last_day() {
+    fn event_repeats_at_local_time_until_end_date() {
         use platform_spec::Repeat::{Fortnightly, Monthly, Weekly};
         let zone = TimeZone::get("Europe/Berlin").unwrap();
         for (start, repeat, now, next) in [
@@ -137,7 +137,7 @@ mod tests {
                 until: Some("2027-06-29".to_owned()),
             };
             let now_us = now.parse::<Timestamp>().unwrap().as_microsecond() as u64;
-            let found = next_us(&entry, &zone, now_us).map(|at_us| in_words(at_us, &zone));
+            let found = next_us(&entry, &zone, now_us).map(|at_us| format_local_time(at_us, &zone));
             assert_eq!(
                 found.unwrap_or_default(),
                 next,
@@ -147,10 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn a_weekly_event_does_not_hide_the_others() {
-        assert_eq!(announced(&[], None, 0), None);
-        assert_eq!(announced(&[(1, 5), (2, 9)], None, 0), Some(1));
-        assert_eq!(announced(&[(1, 5), (2, 9)], Some(1), 0), Some(2));
-        assert_eq!(announced(&[(1, 5), (2, WEEK_US)], Some(1), 0), Some(1));
+    fn weekly_event_does_not_hide_other_announcements() {
+        assert_eq!(event_to_announce(&[], None, 0), None);
+        assert_eq!(event_to_announce(&[(1, 5), (2, 9)], None, 0), Some(1));
+        assert_eq!(event_to_announce(&[(1, 5), (2, 9)], Some(1), 0), Some(2));
+        assert_eq!(
+            event_to_announce(&[(1, 5), (2, WEEK_US)], Some(1), 0),
+            Some(1)
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Friction in the tracking store: one bounded document for each user.
 
 use coordinator_driver::DriverHandle;
-use coordinator_reports::friction::{FrictionBatch, FrictionEvent, KEPT_US, merge};
-use coordinator_tracking::{Edits, Tracking, TrackingError, Which};
+use coordinator_reports::friction::{FrictionBatch, FrictionEvent, RETENTION_US, merge};
+use coordinator_tracking::{Edits, Selector, Tracking, TrackingError};
 
 const KIND: &str = "friction";
 /// All documents have one scope, so that one query reads them.
@@ -32,12 +32,12 @@ async fn rewrite(
     new: Vec<FrictionEvent>,
 ) -> Result<(), TrackingError> {
     let (id, now_us) = (user.to_owned(), coordinator_driver::now_us());
-    let change = tracking.change_documents(KIND, Which::One(user), move |found, _| {
-        let kept: FrictionBatch = match found.first() {
+    let change = tracking.update_documents(KIND, Selector::Id(user), move |found, _| {
+        let stored: FrictionBatch = match found.first() {
             Some(document) => document.read()?,
             None => FrictionBatch::default(),
         };
-        let events = merge(kept.events, new, now_us);
+        let events = merge(stored.events, new, now_us);
         let edits = match events.is_empty() {
             true => Edits::default().remove(id),
             false => Edits::default().put(id, SCOPE, &FrictionBatch { events })?,
@@ -52,9 +52,9 @@ pub async fn events(
     tracking: &Tracking,
     user: Option<&str>,
 ) -> Result<Vec<(String, FrictionEvent)>, TrackingError> {
-    let which = user.map_or(Which::Of(SCOPE), Which::One);
+    let selector = user.map_or(Selector::Scope(SCOPE), Selector::Id);
     let mut events = Vec::new();
-    for document in tracking.documents(KIND, which).await? {
+    for document in tracking.documents(KIND, selector).await? {
         let batch: FrictionBatch = document.read()?;
         events.extend(
             batch
@@ -69,7 +69,7 @@ pub async fn events(
 /// Deletes expired events, also of users who get no new ones.
 pub async fn expire(tracking: &Tracking, now_us: u64) -> Result<(), TrackingError> {
     let mut expired = events(tracking, None).await?;
-    expired.retain(|(_, event)| event.at_us.saturating_add(KEPT_US) <= now_us);
+    expired.retain(|(_, event)| event.at_us.saturating_add(RETENTION_US) <= now_us);
     expired.dedup_by(|(one, _), (other, _)| one == other);
     for (user, _) in expired {
         rewrite(tracking, &user, Vec::new()).await?;

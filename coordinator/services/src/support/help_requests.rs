@@ -1,24 +1,24 @@
 //! Requests for help in the tracking store. They hold users' text and logs, which do not belong in the replicated log.
 
-use coordinator_tracking::{Edits, Tracking, TrackingError, Which};
+use coordinator_tracking::{Edits, Selector, Tracking, TrackingError};
 use platform_proto::http::{HelpClosed, HelpView};
 
 const KIND: &str = "help-request";
 /// All documents have one scope, so that one query reads them.
 const SCOPE: &str = "";
 /// How long a request is kept: a week can be compared with the same week of the year before.
-const KEPT_US: u64 = 400 * 86_400 * 1_000_000;
+const RETENTION_US: u64 = 400 * 86_400 * 1_000_000;
 
 /// All requests, oldest first.
-pub async fn all(tracking: &Tracking) -> Result<Vec<HelpView>, TrackingError> {
-    let documents = tracking.documents(KIND, Which::Of(SCOPE)).await?;
+pub async fn list(tracking: &Tracking) -> Result<Vec<HelpView>, TrackingError> {
+    let documents = tracking.documents(KIND, Selector::Scope(SCOPE)).await?;
     documents.iter().map(|document| document.read()).collect()
 }
 
 /// The request with this number.
-pub async fn one(tracking: &Tracking, id: u64) -> Result<Option<HelpView>, TrackingError> {
+pub async fn get(tracking: &Tracking, id: u64) -> Result<Option<HelpView>, TrackingError> {
     let documents = tracking
-        .documents(KIND, Which::One(&id.to_string()))
+        .documents(KIND, Selector::Id(&id.to_string()))
         .await?;
     documents
         .first()
@@ -33,7 +33,7 @@ pub async fn store(
     closed: Option<HelpClosed>,
 ) -> Result<HelpView, TrackingError> {
     let id = request.id.to_string();
-    let change = tracking.change_documents(KIND, Which::One(&id), move |found, _| {
+    let change = tracking.update_documents(KIND, Selector::Id(&id), move |found, _| {
         let mut request = found
             .first()
             .map_or(Ok(request), |document| document.read())?;
@@ -48,10 +48,10 @@ pub async fn store(
 
 /// Deletes expired requests.
 pub async fn expire(tracking: &Tracking, now_us: u64) -> Result<(), TrackingError> {
-    let change = tracking.change_documents(KIND, Which::Of(SCOPE), move |found, _| {
+    let change = tracking.update_documents(KIND, Selector::Scope(SCOPE), move |found, _| {
         let expired = found
             .into_iter()
-            .filter(|document| document.created_us.saturating_add(KEPT_US) <= now_us);
+            .filter(|document| document.created_us.saturating_add(RETENTION_US) <= now_us);
         Ok((
             expired.fold(Edits::default(), |edits, document| {
                 edits.remove(document.id)

@@ -6,7 +6,7 @@ use platform_spec::{Role, TenantName, UserName};
 use std::collections::BTreeMap;
 
 /// How long somebody counts as new.
-const NEW_US: u64 = 30 * 86_400 * 1_000_000;
+const NEWCOMER_PERIOD_US: u64 = 30 * 86_400 * 1_000_000;
 
 /// A user who has access.
 pub struct Person {
@@ -25,9 +25,9 @@ pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
         .filter(|token| token.role.includes(Role::Viewer) && token.service_owner().is_none())
         .collect();
     tokens.sort_by_key(|token| token.created_us);
-    let (mut firsts, mut people) = (BTreeMap::new(), BTreeMap::new());
+    let (mut first_access, mut people) = (BTreeMap::new(), BTreeMap::new());
     for token in tokens {
-        let first_us = *firsts.entry(&token.user).or_insert(token.created_us);
+        let first_us = *first_access.entry(&token.user).or_insert(token.created_us);
         if state.is_valid(token, now_us) {
             people.insert(
                 token.user.clone(),
@@ -41,7 +41,7 @@ pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
     }
     // The tokens of an account are short-lived, and say nothing about whether its owner is still there.
     for account in state.accounts() {
-        let first_us = firsts
+        let first_us = first_access
             .get(&account.user)
             .map_or(account.first_us, |first_us| account.first_us.min(*first_us));
         let person = Person {
@@ -58,27 +58,27 @@ pub fn people(state: &State, now_us: u64) -> BTreeMap<UserName, Person> {
 }
 
 /// Newcomers without a buddy. Viewers deploy nothing, and administrators and volunteers are those who help.
-pub fn waiting<'a>(
+pub fn without_buddy<'a>(
     support: &Support,
     people: &'a BTreeMap<UserName, Person>,
     now_us: u64,
 ) -> Vec<&'a UserName> {
-    let needs_one = |(user, person): &(&UserName, &Person)| {
+    let needs_buddy = |(user, person): &(&UserName, &Person)| {
         matches!(person.role, Role::Member | Role::TenantAdmin)
-            && person.first_us.saturating_add(NEW_US) > now_us
+            && person.first_us.saturating_add(NEWCOMER_PERIOD_US) > now_us
             && !support.volunteers.contains(user)
             && support.buddy_of(user).is_none()
     };
     people
         .iter()
-        .filter(needs_one)
+        .filter(needs_buddy)
         .map(|(user, _)| user)
         .collect()
 }
 
 /// The volunteer for a newcomer: one of their tenant if there is one, who can see their runs. Among those, the one who
 /// has got the fewest newcomers lately.
-pub fn choose<'a>(
+pub fn choose_buddy<'a>(
     support: &'a Support,
     people: &BTreeMap<UserName, Person>,
     tenant: &TenantName,
@@ -92,7 +92,7 @@ pub fn choose<'a>(
         let recent = support
             .buddies
             .iter()
-            .filter(|pair| pair.since_us.saturating_add(NEW_US) > now_us);
+            .filter(|pair| pair.since_us.saturating_add(NEWCOMER_PERIOD_US) > now_us);
         (
             person.tenant != *tenant,
             recent.filter(|pair| pair.buddy == **volunteer).count(),
@@ -106,28 +106,28 @@ mod tests {
     use super::*;
     use platform_spec::Buddy;
 
-    const NOW_US: u64 = 10 * NEW_US;
+    const NOW_US: u64 = 10 * NEWCOMER_PERIOD_US;
 
     fn name(text: &str) -> UserName {
         UserName::new(text).unwrap()
     }
 
     #[test]
-    fn newcomers_get_the_least_busy_volunteer_who_is_there_and_one_of_their_tenant_first() {
+    fn picks_least_busy_active_volunteer_preferring_same_tenant() {
         let tenant = |text| TenantName::new(text).unwrap();
         let people = [
             ("ana", "nlp", Role::Member, NOW_US),
             ("ben", "nlp", Role::Member, NOW_US),
             ("eve", "vision", Role::Member, 0),
             ("max", "ads", Role::Member, NOW_US),
-            ("old", "nlp", Role::Member, NOW_US - NEW_US),
+            ("old", "nlp", Role::Member, NOW_US - NEWCOMER_PERIOD_US),
             ("vic", "nlp", Role::Viewer, NOW_US),
         ];
-        let people = BTreeMap::from(people.map(|(user, of, role, first_us)| {
+        let people = BTreeMap::from(people.map(|(user, team, role, first_us)| {
             (
                 name(user),
                 Person {
-                    tenant: tenant(of),
+                    tenant: tenant(team),
                     role,
                     first_us,
                 },
@@ -136,7 +136,7 @@ mod tests {
         let mut support = Support::default();
         support.volunteers = ["gone", "ben", "eve"].map(name).to_vec();
         assert_eq!(
-            waiting(&support, &people, NOW_US),
+            without_buddy(&support, &people, NOW_US),
             [&name("ana"), &name("max")]
         );
 
@@ -145,8 +145,9 @@ mod tests {
             buddy: name("ben"),
             since_us: NOW_US,
         });
-        assert_eq!(waiting(&support, &people, NOW_US), [&name("max")]);
-        let chosen = |of| choose(&support, &people, &tenant(of), NOW_US).map(UserName::as_str);
+        assert_eq!(without_buddy(&support, &people, NOW_US), [&name("max")]);
+        let chosen =
+            |team| choose_buddy(&support, &people, &tenant(team), NOW_US).map(UserName::as_str);
         assert_eq!((chosen("nlp"), chosen("ads")), (Some("ben"), Some("eve")));
     }
 }

@@ -2,12 +2,12 @@
 
 use coordinator_core::state::State;
 use platform_spec::RunId;
-use platform_spec::runs::estimates::Estimate;
+use platform_spec::runs::estimates::StartInterval;
 use serde::Serialize;
 
 const MINUTE_US: u64 = 60_000_000;
 /// Where one lead ends and the next begins.
-const LEADS: [(&str, u64); 4] = [
+const LEAD_TIME_BUCKETS: [(&str, u64); 4] = [
     ("up to 10 min", 10 * MINUTE_US),
     ("up to 1 h", 60 * MINUTE_US),
     ("up to 6 h", 360 * MINUTE_US),
@@ -16,11 +16,11 @@ const LEADS: [(&str, u64); 4] = [
 
 /// An estimate that was made when a run was submitted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Scored {
+pub(super) struct EstimateSample {
     pub run: RunId,
     pub at_us: u64,
     /// Absent: too little was known to say anything.
-    pub estimate: Option<Estimate>,
+    pub estimate: Option<StartInterval>,
 }
 
 /// What became of the estimates.
@@ -31,12 +31,12 @@ pub struct Calibration {
     /// Estimates whose interval was still open when the period ended.
     pub open: usize,
     /// The others, by how far ahead the middle of the interval lay.
-    pub leads: Vec<Lead>,
+    pub leads: Vec<LeadTimeBucket>,
 }
 
 /// Estimates that looked about as far ahead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Lead {
+pub struct LeadTimeBucket {
     /// How far, in words.
     pub lead: &'static str,
     /// How many.
@@ -50,11 +50,11 @@ pub struct Lead {
 }
 
 impl Calibration {
-    pub(super) fn of(scored: &[Scored], state: &State, until_us: u64) -> Self {
+    pub(super) fn from_samples(samples: &[EstimateSample], state: &State, until_us: u64) -> Self {
         let mut calibration = Self {
-            leads: LEADS
+            leads: LEAD_TIME_BUCKETS
                 .iter()
-                .map(|(lead, _)| Lead {
+                .map(|(lead, _)| LeadTimeBucket {
                     lead,
                     estimates: 0,
                     within: 0,
@@ -64,11 +64,11 @@ impl Calibration {
                 .collect(),
             ..Self::default()
         };
-        for Scored {
+        for EstimateSample {
             run,
             at_us,
             estimate,
-        } in scored
+        } in samples
         {
             let run = state.runs().get(run);
             let start_us =
@@ -85,7 +85,7 @@ impl Calibration {
     fn count(
         &mut self,
         at_us: u64,
-        estimate: Option<Estimate>,
+        estimate: Option<StartInterval>,
         start_us: Option<u64>,
         until_us: u64,
     ) {
@@ -99,14 +99,14 @@ impl Calibration {
         }
         let middle_us = estimate.earliest_us + (estimate.latest_us - estimate.earliest_us) / 2;
         let ahead_us = middle_us.saturating_sub(at_us);
-        let nth = LEADS
+        let index = LEAD_TIME_BUCKETS
             .iter()
-            .position(|(_, most_us)| ahead_us <= *most_us)
-            .unwrap_or(LEADS.len() - 1);
-        let lead = &mut self.leads[nth];
+            .position(|(_, max_us)| ahead_us <= *max_us)
+            .unwrap_or(LEAD_TIME_BUCKETS.len() - 1);
+        let lead = &mut self.leads[index];
         lead.estimates += 1;
         match start_us {
-            Some(start_us) if estimate.holds(start_us) => lead.within += 1,
+            Some(start_us) if estimate.contains(start_us) => lead.within += 1,
             Some(start_us) if start_us < estimate.earliest_us => lead.earlier += 1,
             _ => lead.later += 1,
         }
@@ -125,14 +125,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_is_scored_by_its_interval_and_by_how_far_ahead_it_was_estimated() {
+    fn scores_starts_by_interval_and_lead_time() {
         let interval = |earliest_min, latest_min| {
-            Some(Estimate {
+            Some(StartInterval {
                 earliest_us: earliest_min * MINUTE_US,
                 latest_us: latest_min * MINUTE_US,
             })
         };
-        let mut calibration = Calibration::of(&[], &State::default(), 0);
+        let mut calibration = Calibration::from_samples(&[], &State::default(), 0);
         for (estimate, start_min) in [
             (interval(1, 9), Some(5)),
             (interval(1, 9), Some(0)),
@@ -144,13 +144,13 @@ mod tests {
             let start_us = start_min.map(|minutes: u64| minutes * MINUTE_US);
             calibration.count(0, estimate, start_us, 100 * MINUTE_US);
         }
-        let told: Vec<_> = calibration
+        let actual: Vec<_> = calibration
             .leads
             .iter()
             .map(|lead| (lead.estimates, lead.within, lead.earlier, lead.later))
             .collect();
         assert_eq!(
-            told,
+            actual,
             [(3, 1, 1, 1), (1, 0, 0, 1), (0, 0, 0, 0), (0, 0, 0, 0)]
         );
         assert_eq!((calibration.unknown, calibration.open), (1, 1));

@@ -1,14 +1,14 @@
 //! What a tenant's runs waited, held and cost: as it happened, and as it would have been.
 
-use super::{History, Replayed};
+use super::{History, ReplayResult};
 use coordinator_core::dry_run::{Charge, PastRun};
-use platform_spec::{Spell, TenantName};
+use platform_spec::{AllocationPeriod, TenantName};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// One tenant's period, or everybody's.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
-pub struct Figures {
+pub struct PeriodStats {
     /// Runs that were submitted in the period.
     pub runs: usize,
     /// Of them, refused when they were submitted.
@@ -35,12 +35,12 @@ pub struct TenantComparison {
     /// Tenant; empty: all together.
     pub tenant: String,
     /// As it happened.
-    pub happened: Figures,
+    pub happened: PeriodStats,
     /// Replayed with the quotas of today.
-    pub replayed: Figures,
+    pub replayed: PeriodStats,
     /// Replayed with those proposed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub proposed: Option<Figures>,
+    pub proposed: Option<PeriodStats>,
 }
 
 /// Everybody's.
@@ -53,7 +53,7 @@ pub struct Comparison {
 }
 
 /// What one way of telling the period says of each run, by its place in the history.
-struct Told<'a> {
+struct Scenario<'a> {
     runs: Vec<Option<&'a PastRun>>,
     charges: BTreeMap<TenantName, Charge>,
 }
@@ -61,32 +61,32 @@ struct Told<'a> {
 /// Compares; `capacity_milli` are the devices that there were, in thousandths.
 pub fn compare(
     history: &History,
-    replayed: &Replayed,
-    proposed: Option<&Replayed>,
+    replayed: &ReplayResult,
+    proposed: Option<&ReplayResult>,
     capacity_milli: u64,
 ) -> Comparison {
-    let mut happened = Told {
+    let mut actual = Scenario {
         runs: history.runs.iter().map(Some).collect(),
         charges: BTreeMap::new(),
     };
     for run in &history.runs {
-        let charge = happened.charges.entry(run.tenant.clone()).or_default();
+        let charge = actual.charges.entry(run.tenant.clone()).or_default();
         charge.gpu_milli_us += run.charge.gpu_milli_us;
         charge.cost_micro += run.charge.cost_micro;
     }
-    let told =
-        |replayed: &'_ Replayed| -> BTreeMap<TenantName, Charge> { replayed.charges.clone() };
-    let replayed = Told {
-        charges: told(replayed),
+    let charges_of =
+        |replayed: &'_ ReplayResult| -> BTreeMap<TenantName, Charge> { replayed.charges.clone() };
+    let replayed = Scenario {
+        charges: charges_of(replayed),
         runs: replayed.runs.iter().map(Option::as_ref).collect(),
     };
-    let proposed = proposed.map(|proposed| Told {
-        charges: told(proposed),
+    let proposed = proposed.map(|proposed| Scenario {
+        charges: charges_of(proposed),
         runs: proposed.runs.iter().map(Option::as_ref).collect(),
     });
-    let of = |tenant: Option<&TenantName>| TenantComparison {
+    let compare_tenant = |tenant: Option<&TenantName>| TenantComparison {
         tenant: tenant.map(ToString::to_string).unwrap_or_default(),
-        happened: figures(history, &happened, tenant, capacity_milli),
+        happened: figures(history, &actual, tenant, capacity_milli),
         replayed: figures(history, &replayed, tenant, capacity_milli),
         proposed: proposed
             .as_ref()
@@ -95,38 +95,44 @@ pub fn compare(
     let tenants: BTreeMap<&TenantName, ()> =
         history.runs.iter().map(|run| (&run.tenant, ())).collect();
     Comparison {
-        total: of(None),
-        tenants: tenants.into_keys().map(|tenant| of(Some(tenant))).collect(),
+        total: compare_tenant(None),
+        tenants: tenants
+            .into_keys()
+            .map(|tenant| compare_tenant(Some(tenant)))
+            .collect(),
     }
 }
 
 fn figures(
     history: &History,
-    told: &Told<'_>,
+    scenario: &Scenario<'_>,
     tenant: Option<&TenantName>,
     capacity_milli: u64,
-) -> Figures {
-    let mut figures = Figures::default();
+) -> PeriodStats {
+    let mut figures = PeriodStats::default();
     let mut waits: Vec<u64> = Vec::new();
-    for (run, what) in history.runs.iter().zip(&told.runs) {
+    for (run, result) in history.runs.iter().zip(&scenario.runs) {
         if tenant.is_some_and(|tenant| run.tenant != *tenant) {
             continue;
         }
-        figures.preemptions += what.map_or(0, |run| {
-            let within = |spell: &&Spell| {
-                spell.preempted && spell.ended_us.is_none_or(|at_us| at_us >= history.since_us)
+        figures.preemptions += result.map_or(0, |run| {
+            let within = |attempt: &&AllocationPeriod| {
+                attempt.preempted
+                    && attempt
+                        .ended_us
+                        .is_none_or(|at_us| at_us >= history.since_us)
             };
-            run.spells.iter().filter(within).count()
+            run.attempts.iter().filter(within).count()
         });
         // Of what was submitted before, the replay knows no wait.
         if run.submitted_us < history.since_us {
             continue;
         }
         figures.runs += 1;
-        match what {
+        match result {
             None => figures.refused += 1,
             Some(run) => {
-                figures.not_started += usize::from(run.spells.is_empty());
+                figures.not_started += usize::from(run.attempts.is_empty());
                 waits.push(run.waited_us(history.until_us));
             }
         }
@@ -138,20 +144,20 @@ fn figures(
         figures.wait_p95_us = waits[(last * 95).div_ceil(100)];
     }
     let mut charge = Charge::default();
-    for (whose, theirs) in &told.charges {
-        if tenant.is_none_or(|tenant| whose == tenant) {
-            charge.gpu_milli_us += theirs.gpu_milli_us;
-            charge.cost_micro += theirs.cost_micro;
+    for (owner, owner_charge) in &scenario.charges {
+        if tenant.is_none_or(|tenant| owner == tenant) {
+            charge.gpu_milli_us += owner_charge.gpu_milli_us;
+            charge.cost_micro += owner_charge.cost_micro;
         }
     }
     figures.gpu_us = u64::try_from(charge.gpu_milli_us / 1000).unwrap_or(u64::MAX);
     figures.cost_micro = u64::try_from(charge.cost_micro).unwrap_or(u64::MAX);
-    let all =
+    let capacity_milli_us =
         u128::from(capacity_milli) * u128::from(history.until_us.saturating_sub(history.since_us));
-    figures.utilisation = if all == 0 {
+    figures.utilisation = if capacity_milli_us == 0 {
         0.0
     } else {
-        charge.gpu_milli_us as f64 / all as f64
+        charge.gpu_milli_us as f64 / capacity_milli_us as f64
     };
     figures
 }

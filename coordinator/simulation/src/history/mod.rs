@@ -10,10 +10,10 @@ mod figures;
 mod proposal;
 mod replay;
 
-pub use calibration::{Calibration, Lead};
-pub use figures::{Comparison, Figures, TenantComparison, compare};
-pub use proposal::{Changes, PoolChange, propose};
-pub use replay::{Progress, Replayed, replay};
+pub use calibration::{Calibration, LeadTimeBucket};
+pub use figures::{Comparison, PeriodStats, TenantComparison, compare};
+pub use proposal::{PoolChange, ProposedChanges, propose};
+pub use replay::{Progress, ReplayResult, replay};
 
 use coordinator_core::arrays::Array;
 use coordinator_core::dry_run::PastRun;

@@ -1,17 +1,17 @@
 //! Quotas and settings proposed in place of today's, put onto what a replay begins with by the very
 //! commands that would set them, so that what the platform would refuse is refused here.
 
-use coordinator_admission::Refusal;
+use coordinator_admission::Rejection;
 use coordinator_core::commands::{self, Command, ParentChange, QuotaChange};
 use coordinator_core::state::{Event, State};
-use coordinator_scheduler::Trial;
+use coordinator_scheduler::DryRun;
 use platform_spec::{PoolName, PoolOrder, TenantName};
 
 /// What is proposed; what is not named stays as it is.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Changes {
+pub struct ProposedChanges {
     /// Lines, each in place of the one that the tenant has in the pool.
-    pub lines: Vec<QuotaChange>,
+    pub quotas: Vec<QuotaChange>,
     /// Tenants and their part beside their siblings.
     pub weights: Vec<(TenantName, u32)>,
     /// Pools.
@@ -41,31 +41,31 @@ pub struct PoolChange {
 ///
 /// The first refusal of the platform's own, once no order of the changes gets past it: what one tenant
 /// is to have more may have to be taken from another first.
-pub fn propose(frame: State, changes: &Changes) -> Result<State, Refusal> {
-    let now_us = frame.time_us();
-    let mut trial = Trial::new(frame, now_us);
-    let mut left = commands(&trial, changes);
+pub fn propose(initial_state: State, changes: &ProposedChanges) -> Result<State, Rejection> {
+    let now_us = initial_state.time_us();
+    let mut sim = DryRun::new(initial_state, now_us);
+    let mut pending = commands(&sim, changes);
     loop {
-        let before = left.len();
-        let mut refused = Vec::new();
-        let mut first = None;
-        for command in left {
-            let events = trial.apply(command.clone());
-            if let Some(Event::Rejected { refusal }) = events.into_iter().next() {
-                first.get_or_insert(refusal);
-                refused.push(command);
+        let before = pending.len();
+        let mut rejected = Vec::new();
+        let mut first_error = None;
+        for command in pending {
+            let events = sim.apply(command.clone());
+            if let Some(Event::Rejected { refusal: rejection }) = events.into_iter().next() {
+                first_error.get_or_insert(rejection);
+                rejected.push(command);
             }
         }
-        match first {
+        match first_error {
             None => break,
-            Some(refusal) if refused.len() == before => return Err(refusal),
-            Some(_) => left = refused,
+            Some(rejection) if rejected.len() == before => return Err(rejection),
+            Some(_) => pending = rejected,
         }
     }
-    Ok(trial.into_parts().0.frame(now_us))
+    Ok(sim.into_parts().0.replay_baseline(now_us))
 }
 
-fn commands(trial: &Trial, changes: &Changes) -> Vec<Command> {
+fn commands(sim: &DryRun, changes: &ProposedChanges) -> Vec<Command> {
     let mut commands: Vec<Command> = changes
         .weights
         .iter()
@@ -79,9 +79,9 @@ fn commands(trial: &Trial, changes: &Changes) -> Vec<Command> {
         .collect();
     commands.extend(
         changes
-            .lines
+            .quotas
             .iter()
-            .map(|line| Command::SetQuota(line.clone())),
+            .map(|quota| Command::SetQuota(quota.clone())),
     );
     commands.extend(changes.pools.iter().map(|pool| {
         Command::SetPool(commands::SetPool {
@@ -92,7 +92,7 @@ fn commands(trial: &Trial, changes: &Changes) -> Vec<Command> {
             must_exist: Some(true),
         })
     }));
-    let mut policy = trial.state().policy().clone();
+    let mut policy = sim.state().policy().clone();
     if let Some(minimum_run_ms) = changes.minimum_run_ms {
         policy.minimum_run_ms = minimum_run_ms;
     }
@@ -102,7 +102,7 @@ fn commands(trial: &Trial, changes: &Changes) -> Vec<Command> {
     if let Some(half_life_ms) = changes.fair_share_half_life_ms {
         policy.fair_share_half_life_ms = half_life_ms;
     }
-    if policy != *trial.state().policy() {
+    if policy != *sim.state().policy() {
         commands.push(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }));

@@ -1,15 +1,16 @@
 //! The replay over histories made by hand, and over those that the same scheduler made.
 
 use super::*;
-use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
+use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::arrays::Array;
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::dry_run::{Charge, PastRun};
 use coordinator_core::runs::RunOutcome;
 use coordinator_core::state::{Event, State};
-use coordinator_scheduler::Trial;
+use coordinator_scheduler::DryRun;
 use platform_spec::{
-    ArrayId, DeviceId, NodeName, PoolName, RunId, Spell, TenantName, UserName, WorkloadSpec,
+    AllocationPeriod, ArrayId, DeviceId, NodeName, PoolName, RunId, TenantName, UserName,
+    WorkloadSpec,
 };
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -21,7 +22,7 @@ fn tenant(name: &str) -> TenantName {
     TenantName::new(name).expect("a good name")
 }
 
-fn line(name: &str, gpus: u64) -> QuotaChange {
+fn quota_entry(name: &str, gpus: u64) -> QuotaChange {
     QuotaChange {
         tenant: tenant(name),
         pool: PoolName::default_pool(),
@@ -33,8 +34,8 @@ fn line(name: &str, gpus: u64) -> QuotaChange {
 }
 
 /// Nodes of eight devices, and two tenants that are guaranteed half each.
-fn frame(nodes: u64) -> State {
-    let mut trial = Trial::new(State::default(), SINCE_US);
+fn initial_state(nodes: u64) -> State {
+    let mut sim = DryRun::new(State::default(), SINCE_US);
     for node in 0..nodes {
         let name = NodeName::new(&format!("node-{node}")).expect("a good name");
         let devices = (0..8).map(|index| DeviceDescription {
@@ -43,7 +44,7 @@ fn frame(nodes: u64) -> State {
             model: "A100-80G".to_owned(),
             memory_mib: 81_920,
             simulated: true,
-            wiring: DeviceWiring::default(),
+            wiring: DeviceTopology::default(),
         });
         let description = NodeDescription {
             pool: PoolName::default_pool(),
@@ -59,7 +60,7 @@ fn frame(nodes: u64) -> State {
             name,
         };
         accept(
-            &mut trial,
+            &mut sim,
             Command::RegisterNode(commands::RegisterNode {
                 description: Box::new(description),
             }),
@@ -68,20 +69,20 @@ fn frame(nodes: u64) -> State {
     for name in ["nlp", "vision"] {
         let tenant = tenant(name);
         accept(
-            &mut trial,
+            &mut sim,
             Command::CreateTenant(commands::CreateTenant {
                 tenant,
                 parent: None,
                 weight: None,
             }),
         );
-        accept(&mut trial, Command::SetQuota(line(name, nodes * 4)));
+        accept(&mut sim, Command::SetQuota(quota_entry(name, nodes * 4)));
     }
-    trial.state().frame(SINCE_US)
+    sim.state().replay_baseline(SINCE_US)
 }
 
-fn accept(trial: &mut Trial, command: Command) {
-    let events = trial.apply(command);
+fn accept(sim: &mut DryRun, command: Command) {
+    let events = sim.apply(command);
     assert!(
         !events
             .iter()
@@ -91,9 +92,9 @@ fn accept(trial: &mut Trial, command: Command) {
 }
 
 /// A run of so many devices that came so many seconds after the period began, and held them so long.
-fn past(id: u64, name: &str, gpus: u32, came_s: u64, stayed_s: u64) -> PastRun {
-    let submitted_us = SINCE_US + came_s * SECOND_US;
-    let ended_us = submitted_us + stayed_s * SECOND_US;
+fn past_run(id: u64, name: &str, gpus: u32, arrival_s: u64, duration_s: u64) -> PastRun {
+    let submitted_us = SINCE_US + arrival_s * SECOND_US;
+    let ended_us = submitted_us + duration_s * SECOND_US;
     PastRun {
         id: RunId(id),
         spec: WorkloadSpec {
@@ -108,7 +109,7 @@ fn past(id: u64, name: &str, gpus: u32, came_s: u64, stayed_s: u64) -> PastRun {
         user: UserName::new("ana").expect("a good name"),
         submitted_us,
         array: None,
-        spells: vec![Spell {
+        attempts: vec![AllocationPeriod {
             placed_us: submitted_us,
             ended_us: Some(ended_us),
             preempted: false,
@@ -127,35 +128,35 @@ fn history(runs: Vec<PastRun>, length_s: u64) -> History {
     }
 }
 
-fn play(history: &History, frame: State) -> Replayed {
-    replay(history, frame, false, &mut |_| {})
+fn play(history: &History, initial_state: State) -> ReplayResult {
+    replay(history, initial_state, false, &mut |_| {})
 }
 
 /// Each run's starts, in seconds after the period began.
-fn starts(replayed: &Replayed) -> Vec<Vec<u64>> {
+fn starts(replayed: &ReplayResult) -> Vec<Vec<u64>> {
     replayed
         .runs
         .iter()
         .map(|run| {
             run.iter()
-                .flat_map(|run| &run.spells)
-                .map(|spell| (spell.placed_us - SINCE_US) / SECOND_US)
+                .flat_map(|run| &run.attempts)
+                .map(|attempt| (attempt.placed_us - SINCE_US) / SECOND_US)
                 .collect()
         })
         .collect()
 }
 
 #[test]
-fn a_run_waits_for_the_one_that_holds_its_devices_and_no_longer() {
+fn queued_run_starts_when_gpus_are_freed() {
     let history = history(
         vec![
-            past(1, "nlp", 8, 0, 100),
-            past(2, "nlp", 8, 10, 50),
-            past(3, "nlp", 8, 20, 1_000),
+            past_run(1, "nlp", 8, 0, 100),
+            past_run(2, "nlp", 8, 10, 50),
+            past_run(3, "nlp", 8, 20, 1_000),
         ],
         500,
     );
-    let replayed = play(&history, frame(1));
+    let replayed = play(&history, initial_state(1));
     assert_eq!(starts(&replayed), [vec![0], vec![100], vec![150]]);
     let comparison = compare(&history, &replayed, None, 8_000);
     let figures = &comparison.total.replayed;
@@ -172,66 +173,69 @@ fn a_run_waits_for_the_one_that_holds_its_devices_and_no_longer() {
 }
 
 #[test]
-fn other_quotas_take_devices_from_one_tenant_and_give_them_to_the_other() {
+fn proposed_quotas_shift_gpus_between_tenants() {
     // nlp has borrowed all of vision's half when vision comes.
     let history = history(
-        vec![past(1, "nlp", 8, 0, 400), past(2, "vision", 4, 100, 50)],
+        vec![
+            past_run(1, "nlp", 8, 0, 400),
+            past_run(2, "vision", 4, 100, 50),
+        ],
         1_000,
     );
-    let today = play(&history, frame(1));
-    assert_eq!(starts(&today), [vec![0, 151], vec![101]], "reclaimed");
-    let changes = Changes {
-        lines: vec![line("nlp", 8), line("vision", 0)],
-        ..Changes::default()
+    let current = play(&history, initial_state(1));
+    assert_eq!(starts(&current), [vec![0, 151], vec![101]], "reclaimed");
+    let changes = ProposedChanges {
+        quotas: vec![quota_entry("nlp", 8), quota_entry("vision", 0)],
+        ..ProposedChanges::default()
     };
-    let proposed = propose(frame(1), &changes).expect("in another order they fit");
+    let proposed = propose(initial_state(1), &changes).expect("in another order they fit");
     let proposed = play(&history, proposed);
     assert_eq!(starts(&proposed), [vec![0], vec![400]]);
-    let comparison = compare(&history, &today, Some(&proposed), 8_000);
+    let comparison = compare(&history, &current, Some(&proposed), 8_000);
     let nlp = &comparison.tenants[0];
     assert_eq!(nlp.replayed.preemptions, 1);
     assert_eq!(nlp.proposed.as_ref().map(|nlp| nlp.preemptions), Some(0));
 }
 
 #[test]
-fn what_the_platform_would_refuse_is_refused() {
-    let changes = Changes {
-        lines: vec![line("nlp", 9)],
-        ..Changes::default()
+fn rejects_proposed_quota_above_capacity() {
+    let changes = ProposedChanges {
+        quotas: vec![quota_entry("nlp", 9)],
+        ..ProposedChanges::default()
     };
-    let refusal = propose(frame(1), &changes).expect_err("more than there is");
+    let rejection = propose(initial_state(1), &changes).expect_err("more than there is");
     assert!(
-        refusal
+        rejection
             .message
             .contains("more than pool default can guarantee")
     );
 }
 
 #[test]
-fn runs_end_as_they_ended_and_what_follows_them_follows_them_here() {
-    let follower = |id, before: u64| {
-        let mut run = past(id, "nlp", 1, 5, 10);
+fn replay_preserves_outcomes_and_dependencies() {
+    let dependent = |id, before: u64| {
+        let mut run = past_run(id, "nlp", 1, 5, 10);
         run.spec.after = vec![format!("run-{before}").parse().expect("a dependency")];
         run
     };
-    let mut failed = past(1, "nlp", 1, 0, 30);
+    let mut failed = past_run(1, "nlp", 1, 0, 30);
     failed.end = Some((RunOutcome::Failed, SINCE_US + 30 * SECOND_US));
-    let mut cancelled = past(2, "nlp", 1, 0, 60);
+    let mut cancelled = past_run(2, "nlp", 1, 0, 60);
     cancelled.end = Some((RunOutcome::Cancelled, SINCE_US + 60 * SECOND_US));
-    let mut withdrawn = past(3, "nlp", 8, 0, 0);
-    withdrawn.spells.clear();
+    let mut withdrawn = past_run(3, "nlp", 8, 0, 0);
+    withdrawn.attempts.clear();
     withdrawn.end = Some((RunOutcome::Cancelled, SINCE_US + 20 * SECOND_US));
     let runs = vec![
         failed,
         cancelled,
         withdrawn,
-        past(4, "nlp", 1, 0, 40),
-        follower(5, 4),
-        follower(6, 1),
-        follower(7, 999),
+        past_run(4, "nlp", 1, 0, 40),
+        dependent(5, 4),
+        dependent(6, 1),
+        dependent(7, 999),
     ];
-    let replayed = play(&history(runs, 1_000), frame(1));
-    let told: Vec<_> = replayed
+    let replayed = play(&history(runs, 1_000), initial_state(1));
+    let actual: Vec<_> = replayed
         .runs
         .iter()
         .flatten()
@@ -242,7 +246,7 @@ fn runs_end_as_they_ended_and_what_follows_them_follows_them_here() {
         })
         .collect();
     assert_eq!(
-        told,
+        actual,
         [
             Some((RunOutcome::Failed, 30)),
             Some((RunOutcome::Cancelled, 60)),
@@ -257,32 +261,32 @@ fn runs_end_as_they_ended_and_what_follows_them_follows_them_here() {
 }
 
 #[test]
-fn what_held_devices_when_the_period_began_holds_them_for_what_was_left_of_it() {
-    let mut holds = past(7, "nlp", 8, 0, 0);
-    holds.submitted_us = SINCE_US - 500 * SECOND_US;
-    holds.spells = vec![Spell {
+fn run_active_at_period_start_runs_for_remaining_time() {
+    let mut running = past_run(7, "nlp", 8, 0, 0);
+    running.submitted_us = SINCE_US - 500 * SECOND_US;
+    running.attempts = vec![AllocationPeriod {
         placed_us: SINCE_US - 300 * SECOND_US,
         ended_us: Some(SINCE_US + 60 * SECOND_US),
         preempted: false,
     }];
-    holds.end = Some((RunOutcome::Succeeded, SINCE_US + 60 * SECOND_US));
-    let mut waits = past(2, "nlp", 8, 0, 0);
-    waits.submitted_us = SINCE_US - 600 * SECOND_US;
-    waits.spells = vec![Spell {
+    running.end = Some((RunOutcome::Succeeded, SINCE_US + 60 * SECOND_US));
+    let mut queued = past_run(2, "nlp", 8, 0, 0);
+    queued.submitted_us = SINCE_US - 600 * SECOND_US;
+    queued.attempts = vec![AllocationPeriod {
         placed_us: SINCE_US + 60 * SECOND_US,
         ended_us: Some(SINCE_US + 90 * SECOND_US),
         preempted: false,
     }];
-    let replayed = play(&history(vec![waits, holds], 1_000), frame(1));
+    let replayed = play(&history(vec![queued, running], 1_000), initial_state(1));
     assert_eq!(starts(&replayed), [vec![60], vec![0]]);
 }
 
 #[test]
-fn a_whole_array_keeps_to_what_it_may_have_at_once() {
+fn array_respects_its_concurrency_limit() {
     let runs = (1..=4)
         .map(|id| PastRun {
             array: Some(ArrayId(1)),
-            ..past(id, "nlp", 1, 0, 10 * id)
+            ..past_run(id, "nlp", 1, 0, 10 * id)
         })
         .collect();
     let history = History {
@@ -296,16 +300,16 @@ fn a_whole_array_keeps_to_what_it_may_have_at_once() {
         }],
         ..history(runs, 1_000)
     };
-    let replayed = play(&history, frame(1));
+    let replayed = play(&history, initial_state(1));
     assert_eq!(starts(&replayed), [vec![0], vec![0], vec![10], vec![20]]);
 }
 
 #[test]
-fn estimates_are_scored_once_like_runs_have_ended() {
+fn estimates_are_scored_once_similar_runs_have_ended() {
     let runs = (0..40)
-        .map(|nth| past(nth + 1, "nlp", 8, nth * 50, 100))
+        .map(|nth| past_run(nth + 1, "nlp", 8, nth * 50, 100))
         .collect();
-    let replayed = replay(&history(runs, 10_000), frame(1), true, &mut |_| {});
+    let replayed = replay(&history(runs, 10_000), initial_state(1), true, &mut |_| {});
     let calibration = replayed.calibration.expect("it was asked for");
     let (scored, within) = calibration.scored();
     assert!(scored > 10, "{calibration:?}");
@@ -318,22 +322,22 @@ proptest! {
     /// Whatever has come, in whatever way the scheduler stopped and moved it: a history that this
     /// very scheduler made becomes the same again.
     #[test]
-    fn the_replay_of_a_history_made_by_this_scheduler_gives_the_same_starts(
-        came in prop::collection::vec((any::<bool>(), 1_u32..=8, 0_u64..2_000, 1_u64..600), 1..40),
+    fn replaying_generated_history_reproduces_start_times(
+        arrivals in prop::collection::vec((any::<bool>(), 1_u32..=8, 0_u64..2_000, 1_u64..600), 1..40),
         nodes in 1_u64..4,
     ) {
-        let mut came = came;
-        came.sort_by_key(|(_, _, came_s, _)| *came_s);
-        let runs = (1..).zip(&came).map(|(id, (is_nlp, gpus, came_s, stayed_s))| {
-            past(id, if *is_nlp { "nlp" } else { "vision" }, *gpus, *came_s, *stayed_s)
+        let mut arrivals = arrivals;
+        arrivals.sort_by_key(|(_, _, arrival_s, _)| *arrival_s);
+        let runs = (1..).zip(&arrivals).map(|(id, (is_nlp, gpus, arrival_s, duration_s))| {
+            past_run(id, if *is_nlp { "nlp" } else { "vision" }, *gpus, *arrival_s, *duration_s)
         });
-        let made = play(&history(runs.collect(), 3_000), frame(nodes));
+        let generated = play(&history(runs.collect(), 3_000), initial_state(nodes));
         let again = History {
-            runs: made.runs.iter().flatten().cloned().collect(),
+            runs: generated.runs.iter().flatten().cloned().collect(),
             ..history(Vec::new(), 3_000)
         };
-        let replayed = play(&again, frame(nodes));
-        prop_assert_eq!(starts(&made), starts(&replayed));
+        let replayed = play(&again, initial_state(nodes));
+        prop_assert_eq!(starts(&generated), starts(&replayed));
         let comparison = compare(&again, &replayed, None, nodes * 8_000);
         prop_assert_eq!(
             comparison.total.happened.wait_mean_us,

@@ -7,9 +7,9 @@
 
 mod trace;
 
-pub use trace::{Fault, Nodes, Pods, read_nodes, read_pods};
+pub use trace::{Nodes, Pods, TraceError, read_nodes, read_pods};
 
-use coordinator_core::placement::MemberPlacement;
+use coordinator_core::placement::RankPlacement;
 use coordinator_scheduler::placement::{Inventory, Mix};
 use platform_spec::{NodeName, PoolName};
 use std::io::{BufRead, Write};
@@ -19,16 +19,16 @@ pub struct Replay {
     nodes: Nodes,
     pods: Pods,
     inventory: Inventory,
-    tally: Tally,
+    stats: PlacementStats,
 }
 
 /// What has come and what became of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct PlacementStats {
     /// Pods that came.
     pub arrivals: u64,
     /// Pods that fitted nowhere.
-    pub refused: u64,
+    pub rejected: u64,
     /// Thousandths of GPUs that the cluster has.
     pub capacity_milli: u64,
     /// Thousandths of GPUs asked for.
@@ -37,7 +37,7 @@ pub struct Tally {
     pub allocated_milli: u64,
 }
 
-impl Tally {
+impl PlacementStats {
     /// Allocated GPU in per cent of the cluster.
     pub fn allocated_percent(&self) -> f64 {
         100.0 * self.allocated_milli as f64 / self.capacity_milli.max(1) as f64
@@ -68,40 +68,40 @@ impl Replay {
             mix.observe(shape, 1);
         }
         inventory.learn(&mix);
-        let tally = Tally {
+        let stats = PlacementStats {
             capacity_milli: nodes.capacity_milli(),
-            ..Tally::default()
+            ..PlacementStats::default()
         };
         Self {
             nodes,
             pods,
             inventory,
-            tally,
+            stats,
         }
     }
 
     /// What has come so far.
-    pub fn tally(&self) -> Tally {
-        self.tally
+    pub fn stats(&self) -> PlacementStats {
+        self.stats
     }
 
     /// Places the pod of this name, or `None` when no node could hold it now.
     ///
     /// # Errors
     /// The name is not in the list of pods.
-    pub fn decide(&mut self, pod: &str) -> Result<Option<Decision>, Fault> {
+    pub fn decide(&mut self, pod: &str) -> Result<Option<Decision>, TraceError> {
         let shape = self.pods.shape(pod)?;
-        self.tally.arrivals += 1;
-        self.tally.arrived_milli += shape.gpu_milli();
+        self.stats.arrivals += 1;
+        self.stats.arrived_milli += shape.gpu_milli();
         let Some(placed) = self.inventory.take(shape, 1) else {
-            self.tally.refused += 1;
+            self.stats.rejected += 1;
             return Ok(None);
         };
-        self.tally.allocated_milli += shape.gpu_milli();
+        self.stats.allocated_milli += shape.gpu_milli();
         let share_milli = shape.share_milli;
-        Ok(placed.into_iter().next().map(|member| Decision {
-            node: self.nodes.traced_name(&member.node).to_owned(),
-            gpus: gpus(&self.nodes, &member, share_milli),
+        Ok(placed.into_iter().next().map(|rank| Decision {
+            node: self.nodes.original_name(&rank.node).to_owned(),
+            gpus: gpus(&self.nodes, &rank, share_milli),
         }))
     }
 
@@ -110,19 +110,23 @@ impl Replay {
     ///
     /// # Errors
     /// A line is not an arrival, names an unknown pod, or reading or writing fails.
-    pub fn answer(&mut self, arrivals: impl BufRead, mut answers: impl Write) -> Result<(), Fault> {
+    pub fn serve(
+        &mut self,
+        arrivals: impl BufRead,
+        mut output: impl Write,
+    ) -> Result<(), TraceError> {
         for (number, line) in (1..).zip(arrivals.lines()) {
-            let line = line.map_err(|error| Fault::io("arrivals", &error))?;
+            let line = line.map_err(|error| TraceError::io("arrivals", &error))?;
             if line.trim().is_empty() {
                 continue;
             }
             let Some((_, pod)) = line.split_once(',') else {
-                return Err(Fault::arrival(number, &line));
+                return Err(TraceError::arrival(number, &line));
             };
             let decision = self.decide(pod.trim())?;
-            writeln!(answers, "{}", row(decision.as_ref()))
-                .and_then(|()| answers.flush())
-                .map_err(|error| Fault::io("answers", &error))?;
+            writeln!(output, "{}", format_decision(decision.as_ref()))
+                .and_then(|()| output.flush())
+                .map_err(|error| TraceError::io("answers", &error))?;
         }
         Ok(())
     }
@@ -132,28 +136,32 @@ impl Replay {
     ///
     /// # Errors
     /// A name is not in the list of pods, or reading or writing fails.
-    pub fn replay(&mut self, order: impl BufRead, mut decisions: impl Write) -> Result<(), Fault> {
-        let written = |error: std::io::Error| Fault::io("decisions", &error);
-        writeln!(decisions, "arrival_index,node,gpus").map_err(written)?;
+    pub fn replay(
+        &mut self,
+        order: impl BufRead,
+        mut decisions: impl Write,
+    ) -> Result<(), TraceError> {
+        let write_error = |error: std::io::Error| TraceError::io("decisions", &error);
+        writeln!(decisions, "arrival_index,node,gpus").map_err(write_error)?;
         let mut index = 0_u64;
         for line in order.lines() {
-            let line = line.map_err(|error| Fault::io("order", &error))?;
+            let line = line.map_err(|error| TraceError::io("order", &error))?;
             let pod = line.trim();
             if pod.is_empty() {
                 continue;
             }
             let decision = self.decide(pod)?;
-            writeln!(decisions, "{index},{}", row(decision.as_ref())).map_err(written)?;
+            writeln!(decisions, "{index},{}", format_decision(decision.as_ref()))
+                .map_err(write_error)?;
             index += 1;
         }
-        decisions.flush().map_err(written)
+        decisions.flush().map_err(write_error)
     }
 }
 
-fn gpus(nodes: &Nodes, member: &MemberPlacement, share_milli: u32) -> Vec<(usize, u32)> {
-    let name: &NodeName = &member.node;
-    member
-        .devices
+fn gpus(nodes: &Nodes, rank: &RankPlacement, share_milli: u32) -> Vec<(usize, u32)> {
+    let name: &NodeName = &rank.node;
+    rank.devices
         .iter()
         .filter_map(|device| nodes.gpu_number(name, device))
         .map(|number| (number, share_milli))
@@ -161,7 +169,7 @@ fn gpus(nodes: &Nodes, member: &MemberPlacement, share_milli: u32) -> Vec<(usize
 }
 
 /// `node,0:1000|1:1000`, or a lone comma.
-fn row(decision: Option<&Decision>) -> String {
+fn format_decision(decision: Option<&Decision>) -> String {
     let Some(decision) = decision else {
         return ",".to_owned();
     };

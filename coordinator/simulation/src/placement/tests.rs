@@ -1,6 +1,6 @@
 //! A cut of openb as a golden, the protocol, and every way in which a trace can be wrong.
 
-use super::{Fault, Pods, Replay, read_nodes, read_pods};
+use super::{Pods, Replay, TraceError, read_nodes, read_pods};
 use std::fmt::Write as _;
 
 const NODES: &str = include_str!("../../fixtures/openb-cut/nodes.csv");
@@ -13,7 +13,7 @@ fn replay(nodes: &str, pods: &str) -> Replay {
     Replay::new(nodes, pods)
 }
 
-fn pods(nodes: &str, pods: &str) -> Result<Pods, Fault> {
+fn pods(nodes: &str, pods: &str) -> Result<Pods, TraceError> {
     read_pods(pods.as_bytes(), &read_nodes(nodes.as_bytes())?)
 }
 
@@ -25,14 +25,14 @@ fn the_cut_of_openb_is_filled_as_before() {
     let mut next_load = 80.0;
     for pod in ORDER.lines() {
         replay.decide(pod).expect("a listed pod");
-        let tally = replay.tally();
-        if tally.arrived_percent() >= next_load {
+        let stats = replay.stats();
+        if stats.arrived_percent() >= next_load {
             writeln!(
                 curve,
                 "{next_load} % arrived: {:.1} % allocated, {} of {} refused",
-                tally.allocated_percent(),
-                tally.refused,
-                tally.arrivals
+                stats.allocated_percent(),
+                stats.rejected,
+                stats.arrivals
             )
             .expect("written");
             next_load += 10.0;
@@ -42,7 +42,7 @@ fn the_cut_of_openb_is_filled_as_before() {
 }
 
 #[test]
-fn the_same_trace_gives_the_same_decisions() {
+fn placement_is_deterministic() {
     let decisions = || {
         let mut written = Vec::new();
         replay(NODES, PODS)
@@ -63,16 +63,16 @@ const FOUR_PODS: &str = "name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\n\
                          bound,1000,100,1,1000,V100\n";
 
 #[test]
-fn arrivals_are_answered_line_by_line_and_a_lone_comma_refuses() {
-    let mut answers = Vec::new();
+fn replies_to_each_arrival_and_rejects_with_comma() {
+    let mut output = Vec::new();
     replay(TWO_NODES, FOUR_PODS)
-        .answer(
+        .serve(
             "0,whole\n1,part\n\n2,bare\n3,bound\n4,whole\n".as_bytes(),
-            &mut answers,
+            &mut output,
         )
         .expect("good arrivals");
-    let answers = String::from_utf8(answers).expect("text");
-    let lines: Vec<&str> = answers.lines().collect();
+    let output = String::from_utf8(output).expect("text");
+    let lines: Vec<&str> = output.lines().collect();
     assert_eq!(lines[0], "Node_A,0:1000|1:1000");
     assert_eq!(lines[1], "b,0:460");
     assert!(lines[2] == "Node_A," || lines[2] == "b,", "{}", lines[2]);
@@ -82,7 +82,7 @@ fn arrivals_are_answered_line_by_line_and_a_lone_comma_refuses() {
 
 /// A reader that has only the arrivals that were answered for.
 #[test]
-fn an_arrival_is_answered_before_the_next_is_read() {
+fn replies_before_reading_next_arrival() {
     use std::cell::RefCell;
     use std::io::{BufReader, Read, Write};
     use std::rc::Rc;
@@ -100,8 +100,8 @@ fn an_arrival_is_answered_before_the_next_is_read() {
             Ok(line.len())
         }
     }
-    struct Answers(Rc<RefCell<usize>>);
-    impl Write for Answers {
+    struct ResponseCounter(Rc<RefCell<usize>>);
+    impl Write for ResponseCounter {
         fn write(&mut self, written: &[u8]) -> std::io::Result<usize> {
             *self.0.borrow_mut() += written.iter().filter(|byte| **byte == b'\n').count();
             Ok(written.len())
@@ -110,18 +110,18 @@ fn an_arrival_is_answered_before_the_next_is_read() {
             Ok(())
         }
     }
-    let answered = Rc::new(RefCell::new(0));
+    let responses = Rc::new(RefCell::new(0));
     replay(TWO_NODES, FOUR_PODS)
-        .answer(
-            BufReader::new(Arrivals(answered.clone(), 0)),
-            Answers(answered.clone()),
+        .serve(
+            BufReader::new(Arrivals(responses.clone(), 0)),
+            ResponseCounter(responses.clone()),
         )
         .expect("good arrivals");
-    assert_eq!(*answered.borrow(), 3);
+    assert_eq!(*responses.borrow(), 3);
 }
 
 #[test]
-fn whatever_is_wrong_with_a_trace_is_named() {
+fn reports_each_kind_of_invalid_trace() {
     let header = "sn,cpu_milli,memory_mib,gpu,model\n";
     let table = [
         ("", "nodes has no column \"sn\""),
@@ -152,8 +152,8 @@ fn whatever_is_wrong_with_a_trace_is_named() {
         ),
     ];
     for (nodes, expected) in table {
-        let fault = read_nodes(nodes.as_bytes()).err().expect("a fault");
-        assert_eq!(fault.to_string(), expected);
+        let error = read_nodes(nodes.as_bytes()).err().expect("a fault");
+        assert_eq!(error.to_string(), expected);
     }
     let header = "name,cpu_milli,memory_mib,num_gpu,gpu_milli\n";
     let table = [
@@ -177,31 +177,31 @@ fn whatever_is_wrong_with_a_trace_is_named() {
         ),
     ];
     for (listed, expected) in table {
-        let fault = pods(TWO_NODES, listed).err().expect("a fault");
-        assert_eq!(fault.to_string(), expected);
+        let error = pods(TWO_NODES, listed).err().expect("a fault");
+        assert_eq!(error.to_string(), expected);
     }
     let ragged = pods(TWO_NODES, &format!("{header}p,1\n")).err();
     assert!(matches!(
         ragged,
-        Some(Fault::Unreadable { file: "pods", .. })
+        Some(TraceError::Unreadable { file: "pods", .. })
     ));
 }
 
 #[test]
-fn an_arrival_that_is_none_or_unknown_is_named() {
+fn reports_malformed_or_unknown_arrival() {
     let mut replay = replay(TWO_NODES, FOUR_PODS);
-    let mut fault = |arrivals: &str| {
+    let mut error = |arrivals: &str| {
         replay
-            .answer(arrivals.as_bytes(), Vec::new())
+            .serve(arrivals.as_bytes(), Vec::new())
             .expect_err("a fault")
             .to_string()
     };
     assert_eq!(
-        fault("0,nobody\n"),
+        error("0,nobody\n"),
         "no pod \"nobody\" is in the list of pods"
     );
     assert_eq!(
-        fault("\nwhole\n"),
+        error("\nwhole\n"),
         "line 2 of the arrivals is \"whole\", and must be <index>,<pod name>"
     );
 }

@@ -1,6 +1,6 @@
 //! Nodes and pods as the openb traces write them, read by the names of their columns and checked.
 
-use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription};
+use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription};
 use coordinator_core::nodes::Node;
 use coordinator_scheduler::placement::Shape;
 use platform_spec::{DeviceId, NodeName, PoolName};
@@ -10,14 +10,14 @@ use std::io::Read;
 /// The runtime that every node of a trace offers and every pod asks for: traces name none.
 const RUNTIME: &str = "process";
 /// More than any machine has; larger numbers are mistakes in the file.
-const MOST_CPU_MILLI: u64 = 1_000_000_000;
-const MOST_MEMORY_MIB: u64 = 1 << 40;
-const MOST_GPUS: u64 = 1_024;
+const MAX_CPU_MILLI: u64 = 1_000_000_000;
+const MAX_MEMORY_MIB: u64 = 1 << 40;
+const MAX_GPUS: u64 = 1_024;
 const WHOLE_GPU_MILLI: u64 = 1_000;
 
 /// What is wrong with a trace.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum TraceError {
     /// A column that must be there is not.
     #[error("{file} has no column {column:?}")]
     Column {
@@ -44,7 +44,7 @@ pub enum Fault {
     },
     /// Two rows of one name.
     #[error("line {line} of {file}: {name:?} was named before")]
-    Twice {
+    DuplicateName {
         /// Which file.
         file: &'static str,
         /// Line, from 1.
@@ -82,7 +82,7 @@ pub enum Fault {
     },
 }
 
-impl Fault {
+impl TraceError {
     pub(super) fn io(file: &'static str, error: &std::io::Error) -> Self {
         Self::Unreadable {
             file,
@@ -128,7 +128,7 @@ impl Nodes {
     }
 
     /// The trace's name of a node.
-    pub(super) fn traced_name(&self, name: &NodeName) -> &str {
+    pub(super) fn original_name(&self, name: &NodeName) -> &str {
         self.number(name)
             .and_then(|number| self.names.get(number))
             .map_or("", String::as_str)
@@ -155,8 +155,8 @@ impl Pods {
     ///
     /// # Errors
     /// No pod has this name.
-    pub fn shape(&self, name: &str) -> Result<&Shape, Fault> {
-        self.shapes.get(name).ok_or_else(|| Fault::UnknownPod {
+    pub fn shape(&self, name: &str) -> Result<&Shape, TraceError> {
+        self.shapes.get(name).ok_or_else(|| TraceError::UnknownPod {
             name: name.chars().take(80).collect(),
         })
     }
@@ -170,8 +170,8 @@ impl Pods {
 ///
 /// # Errors
 /// A column is missing, a number is none or absurd, or a name comes twice.
-pub fn read_nodes(input: impl Read) -> Result<Nodes, Fault> {
-    let mut table = Table::open("nodes", input)?;
+pub fn read_nodes(input: impl Read) -> Result<Nodes, TraceError> {
+    let mut table = CsvTable::open("nodes", input)?;
     let columns = ["sn", "cpu_milli", "memory_mib", "gpu", "model"];
     let [name, cpu, memory, gpu, model] = table.columns(columns)?;
     let mut nodes = Nodes {
@@ -182,21 +182,21 @@ pub fn read_nodes(input: impl Read) -> Result<Nodes, Fault> {
     let mut seen = BTreeSet::new();
     while let Some(row) = table.next()? {
         let traced = row.name(name, &mut seen)?;
-        let gpus = row.number(gpu, MOST_GPUS)?;
+        let gpus = row.number(gpu, MAX_GPUS)?;
         let next = nodes.models.len();
         let model = *nodes
             .models
             .entry(row.text(model).to_owned())
             .or_insert(next);
-        let cpu_milli = row.number(cpu, MOST_CPU_MILLI)?;
-        let memory_mib = row.number(memory, MOST_MEMORY_MIB)?;
+        let cpu_milli = row.number(cpu, MAX_CPU_MILLI)?;
+        let memory_mib = row.number(memory, MAX_MEMORY_MIB)?;
         let number = nodes.nodes.len();
         nodes.names.push(traced);
         let described = describe(number, model, gpus, cpu_milli, memory_mib);
         nodes.nodes.push(Node::new(described));
     }
     if nodes.nodes.is_empty() {
-        return Err(Fault::Empty { file: "nodes" });
+        return Err(TraceError::Empty { file: "nodes" });
     }
     Ok(nodes)
 }
@@ -220,7 +220,7 @@ fn describe(
                 // Traces tell nothing of the memory of GPUs: nothing is asked of it either.
                 memory_mib: 0,
                 simulated: true,
-                wiring: DeviceWiring::default(),
+                wiring: DeviceTopology::default(),
             })
             .collect(),
         cpu_milli,
@@ -238,8 +238,8 @@ fn describe(
 ///
 /// # Errors
 /// A column is missing, a number is none or absurd, or a name comes twice.
-pub fn read_pods(input: impl Read, nodes: &Nodes) -> Result<Pods, Fault> {
-    let mut table = Table::open("pods", input)?;
+pub fn read_pods(input: impl Read, nodes: &Nodes) -> Result<Pods, TraceError> {
+    let mut table = CsvTable::open("pods", input)?;
     let columns = ["name", "cpu_milli", "memory_mib", "num_gpu", "gpu_milli"];
     let [name, cpu, memory, num_gpu, gpu_milli] = table.columns(columns)?;
     let models = table.column("gpu_spec");
@@ -247,14 +247,14 @@ pub fn read_pods(input: impl Read, nodes: &Nodes) -> Result<Pods, Fault> {
     let mut seen = BTreeSet::new();
     while let Some(row) = table.next()? {
         let name = row.name(name, &mut seen)?;
-        let devices = row.number(num_gpu, MOST_GPUS)?;
+        let devices = row.number(num_gpu, MAX_GPUS)?;
         let share_milli = if devices > 0 {
             row.number(gpu_milli, WHOLE_GPU_MILLI)?
         } else {
             WHOLE_GPU_MILLI
         };
         if share_milli == 0 {
-            return Err(row.fault(gpu_milli, "from 1 to 1000 where num_gpu is not 0"));
+            return Err(row.invalid_field(gpu_milli, "from 1 to 1000 where num_gpu is not 0"));
         }
         let mut gpu_models: Vec<String> = models
             .filter(|_| devices > 0)
@@ -275,14 +275,14 @@ pub fn read_pods(input: impl Read, nodes: &Nodes) -> Result<Pods, Fault> {
             gpu_memory_reserve_mib: 0,
             gpu_models,
             only_model: None,
-            cpu_milli: row.number(cpu, MOST_CPU_MILLI)?,
-            memory_mib: row.number(memory, MOST_MEMORY_MIB)?,
+            cpu_milli: row.number(cpu, MAX_CPU_MILLI)?,
+            memory_mib: row.number(memory, MAX_MEMORY_MIB)?,
             runtime: RUNTIME,
         };
         shapes.insert(name, shape);
     }
     if shapes.is_empty() {
-        return Err(Fault::Empty { file: "pods" });
+        return Err(TraceError::Empty { file: "pods" });
     }
     Ok(Pods { shapes })
 }
@@ -299,7 +299,7 @@ struct Column {
 }
 
 /// A file of rows below a line of names.
-struct Table<R> {
+struct CsvTable<R> {
     file: &'static str,
     reader: csv::Reader<R>,
     header: Vec<String>,
@@ -312,12 +312,12 @@ struct Row {
     record: csv::StringRecord,
 }
 
-impl<R: Read> Table<R> {
-    fn open(file: &'static str, input: R) -> Result<Self, Fault> {
+impl<R: Read> CsvTable<R> {
+    fn open(file: &'static str, input: R) -> Result<Self, TraceError> {
         let mut reader = csv::Reader::from_reader(input);
         let header = reader
             .headers()
-            .map_err(|error| unreadable(file, &error))?
+            .map_err(|error| csv_error(file, &error))?
             .iter()
             .map(|name| name.trim().trim_start_matches('\u{feff}').to_owned())
             .collect();
@@ -333,13 +333,13 @@ impl<R: Read> Table<R> {
         Some(Column { position, name })
     }
 
-    fn columns<const N: usize>(&self, names: [&'static str; N]) -> Result<[Column; N], Fault> {
+    fn columns<const N: usize>(&self, names: [&'static str; N]) -> Result<[Column; N], TraceError> {
         let mut columns = [Column {
             position: 0,
             name: "",
         }; N];
         for (column, name) in columns.iter_mut().zip(names) {
-            *column = self.column(name).ok_or_else(|| Fault::Column {
+            *column = self.column(name).ok_or_else(|| TraceError::Column {
                 file: self.file,
                 column: name,
                 present: self.header.clone(),
@@ -348,10 +348,10 @@ impl<R: Read> Table<R> {
         Ok(columns)
     }
 
-    fn next(&mut self) -> Result<Option<Row>, Fault> {
+    fn next(&mut self) -> Result<Option<Row>, TraceError> {
         let mut record = csv::StringRecord::new();
         let more = self.reader.read_record(&mut record);
-        let more = more.map_err(|error| unreadable(self.file, &error))?;
+        let more = more.map_err(|error| csv_error(self.file, &error))?;
         Ok(more.then(|| Row {
             file: self.file,
             line: record.position().map_or(0, csv::Position::line),
@@ -365,8 +365,8 @@ impl Row {
         self.record.get(column.position).unwrap_or_default().trim()
     }
 
-    fn fault(&self, column: Column, allowed: &str) -> Fault {
-        Fault::Field {
+    fn invalid_field(&self, column: Column, allowed: &str) -> TraceError {
+        TraceError::Field {
             file: self.file,
             line: self.line,
             column: column.name,
@@ -375,21 +375,21 @@ impl Row {
         }
     }
 
-    fn number(&self, column: Column, most: u64) -> Result<u64, Fault> {
+    fn number(&self, column: Column, max: u64) -> Result<u64, TraceError> {
         let number = self.text(column).parse::<u64>().ok();
         number
-            .filter(|number| *number <= most)
-            .ok_or_else(|| self.fault(column, &format!("a whole number from 0 to {most}")))
+            .filter(|number| *number <= max)
+            .ok_or_else(|| self.invalid_field(column, &format!("a whole number from 0 to {max}")))
     }
 
     /// A name, once, that can stand in a row of decisions.
-    fn name(&self, column: Column, seen: &mut BTreeSet<String>) -> Result<String, Fault> {
+    fn name(&self, column: Column, seen: &mut BTreeSet<String>) -> Result<String, TraceError> {
         let name = self.text(column);
         if name.is_empty() || name.contains([',', '"', '\n', '\r']) {
-            return Err(self.fault(column, "a name without commas, quotes and line ends"));
+            return Err(self.invalid_field(column, "a name without commas, quotes and line ends"));
         }
         if !seen.insert(name.to_owned()) {
-            return Err(Fault::Twice {
+            return Err(TraceError::DuplicateName {
                 file: self.file,
                 line: self.line,
                 name: name.chars().take(80).collect(),
@@ -399,8 +399,8 @@ impl Row {
     }
 }
 
-fn unreadable(file: &'static str, error: &csv::Error) -> Fault {
-    Fault::Unreadable {
+fn csv_error(file: &'static str, error: &csv::Error) -> TraceError {
+    TraceError::Unreadable {
         file,
         reason: error.to_string(),
     }

@@ -1,6 +1,6 @@
 //! The simulated cluster, from JSON: nodes, tenants' quotas, what a preemption costs.
 
-use coordinator_admission::Refusal;
+use coordinator_admission::Rejection;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -67,9 +67,9 @@ struct TenantEntry {
 }
 
 /// More nodes than any cluster has, and few enough to hold in memory.
-const MOST_NODES: usize = 1_000_000;
+const MAX_NODES: usize = 1_000_000;
 /// More GPUs than any node has. Room is filed by free GPUs, one shelf for each number.
-const MOST_GPUS_OF_A_NODE: u32 = 1_024;
+const MAX_GPUS_PER_NODE: u32 = 1_024;
 
 impl Cluster {
     /// Reads a cluster. `name` is the file's name in errors.
@@ -77,28 +77,28 @@ impl Cluster {
     /// # Errors
     ///
     /// Refuses what is no such JSON, a node twice, no GPUs, and numbers that cannot be.
-    pub fn read(reader: impl Read, name: &str) -> Result<Self, Refusal> {
+    pub fn read(reader: impl Read, name: &str) -> Result<Self, Rejection> {
         let file: ClusterFile = serde_json::from_reader(reader).map_err(|error| {
-            Refusal::invalid(format!("cannot read {name}: {error}"))
+            Rejection::invalid(format!("cannot read {name}: {error}"))
                 .allowed("mode \"shared\" or \"partition\", nodes, tenants, preempt_overhead")
                 .hint("see platform simulate queue --help for an example")
         })?;
-        let wrong = |what: String, allowed: &str| {
-            Refusal::invalid(format!("{name}: {what}")).allowed(allowed)
+        let invalid = |problem: String, allowed: &str| {
+            Rejection::invalid(format!("{name}: {problem}")).allowed(allowed)
         };
         let mut nodes = Vec::new();
         let mut names = BTreeSet::new();
         for entry in file.nodes {
-            if entry.gpus > MOST_GPUS_OF_A_NODE {
-                return Err(wrong(
+            if entry.gpus > MAX_GPUS_PER_NODE {
+                return Err(invalid(
                     format!("a node of {} GPUs", entry.gpus),
                     "at most 1024 GPUs in a node",
                 ));
             }
             let prefix = entry.prefix.as_deref().unwrap_or("n");
-            let these: Vec<String> = match (entry.count, entry.id) {
-                (Some(count), _) if nodes.len() + count as usize > MOST_NODES => {
-                    return Err(wrong(
+            let entry_names: Vec<String> = match (entry.count, entry.id) {
+                (Some(count), _) if nodes.len() + count as usize > MAX_NODES => {
+                    return Err(invalid(
                         format!("{count} nodes of prefix {prefix:?}"),
                         "at most 1000000 nodes",
                     ));
@@ -108,15 +108,15 @@ impl Cluster {
                     .collect(),
                 (None, Some(id)) => vec![id],
                 (None, None) => {
-                    return Err(wrong(
+                    return Err(invalid(
                         "a node entry without count or id".to_owned(),
                         "{prefix, count, gpus} or {id, gpus}",
                     ));
                 }
             };
-            for node in these {
+            for node in entry_names {
                 if !names.insert(node.clone()) {
-                    return Err(wrong(format!("node {node:?} twice"), "each node once"));
+                    return Err(invalid(format!("node {node:?} twice"), "each node once"));
                 }
                 nodes.push(ClusterNode {
                     name: node,
@@ -126,12 +126,12 @@ impl Cluster {
             }
         }
         if nodes.iter().all(|node| node.gpus == 0) {
-            return Err(wrong("no node has a GPU".to_owned(), "one GPU or more"));
+            return Err(invalid("no node has a GPU".to_owned(), "one GPU or more"));
         }
         let mut quota_milli = BTreeMap::new();
         for (tenant, entry) in file.tenants {
             let quota = thousandths(entry.quota).ok_or_else(|| {
-                wrong(
+                invalid(
                     format!("tenant {tenant:?} has the quota {}", entry.quota),
                     "GPUs, 0 or more",
                 )
@@ -139,7 +139,7 @@ impl Cluster {
             quota_milli.insert(tenant, quota);
         }
         if quota_milli.is_empty() {
-            return Err(wrong("no tenants".to_owned(), "{NAME: {quota: GPUS}}"));
+            return Err(invalid("no tenants".to_owned(), "{NAME: {quota: GPUS}}"));
         }
         let mut overhead_us = Vec::new();
         for (limit, seconds) in file.preempt_overhead.unwrap_or_else(published_overheads) {
@@ -149,7 +149,7 @@ impl Cluster {
             };
             let us = thousandths(seconds).map(|milli| milli * 1_000);
             let (Some(gpus), Some(us)) = (gpus, us) else {
-                return Err(wrong(
+                return Err(invalid(
                     format!("preempt_overhead {limit:?}: {seconds}"),
                     "{MAXIMUM GPUS or \"inf\": SECONDS}",
                 ));

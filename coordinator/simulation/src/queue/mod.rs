@@ -13,7 +13,7 @@ mod seconds;
 mod trace;
 
 pub use cluster::{Cluster, Mode};
-pub use outcome::{Outcome, Reason, Replayed, Segment};
+pub use outcome::{Outcome, PreemptionKind, Segment, SimulatedRun};
 pub use replay::{PoolSettings, Progress, simulate};
 pub use report::{Report, TenantReport};
 pub use schedule::write_schedule;

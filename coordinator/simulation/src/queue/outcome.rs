@@ -16,14 +16,14 @@ pub struct Segment {
 
 /// What became of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Replayed {
+pub struct SimulatedRun {
     /// In order; all but the last ended by a preemption.
     pub segments: Vec<Segment>,
     /// Time that its preemptions cost, in all.
     pub overhead_us: u64,
 }
 
-impl Replayed {
+impl SimulatedRun {
     /// When it ended.
     pub fn ended_us(&self) -> u64 {
         self.segments.last().map_or(0, |segment| segment.end_us)
@@ -34,16 +34,16 @@ impl Replayed {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outcome {
     /// By run of the trace.
-    pub runs: Vec<Replayed>,
+    pub runs: Vec<SimulatedRun>,
     /// Stops by reason.
-    pub stops: BTreeMap<Reason, u64>,
+    pub preemptions: BTreeMap<PreemptionKind, u64>,
     /// Integrals of use and demand, by tenant.
     pub(super) fairness: Fairness,
 }
 
 /// Why a run was stopped for another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reason {
+pub enum PreemptionKind {
     /// It borrowed what its owner needed.
     Reclaimed,
     /// It had had more time, or its tenant more of what is lent.

@@ -10,14 +10,14 @@
 //! 89,389): the schedule says what it asked for, and its tenant's quota is raised by the rest for as long,
 //! so that nobody is charged for a shape that the platform does not have.
 
-use super::fairness::{Fairness, Tally};
-use super::outcome::{Outcome, Reason, Replayed, Segment};
+use super::fairness::{DemandTracker, Fairness};
+use super::outcome::{Outcome, PreemptionKind, Segment, SimulatedRun};
 use super::{Cluster, Mode, Trace, TraceRun};
-use coordinator_admission::{DeviceDescription, DeviceWiring, NodeDescription, Refusal};
+use coordinator_admission::{DeviceDescription, DeviceTopology, NodeDescription, Rejection};
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::runs::{EndKind, RunPhase, StopReason};
 use coordinator_core::state::{Event, State};
-use coordinator_scheduler::Trial;
+use coordinator_scheduler::DryRun;
 use platform_spec::{
     DeviceId, FEATURE_LEVEL, InvalidName, LaunchOptions, NodeName, PoolName, PoolOrder, RunId,
     TIME_SHARING_LEVEL, TagMode, TenantName, UserName, WorkloadSpec,
@@ -26,15 +26,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// GPUs that gangs may hold in all and not have asked for. Beyond that their tenants are charged.
-const MOST_SPARE_GPUS: u32 = 1_024;
+const MAX_PADDING_GPUS: u32 = 1_024;
 /// The model of every GPU that runs are placed on.
 const GPU_MODEL: &str = "GPU";
 /// How long after a history the trace begins: by then nobody's turn remembers what was held in it.
-const FORGOTTEN_US: u64 = 100 * 24 * 3_600 * 1_000_000;
+const HISTORY_GAP_US: u64 = 100 * 24 * 3_600 * 1_000_000;
 /// Records for the books that the state gathers before they are let go: nobody reads them here.
-const GATHERED_RECORDS: usize = 4_096;
+const MAX_OUTBOX_RECORDS: usize = 4_096;
 /// Events between two reports of progress.
-const PROGRESS_EVERY: u64 = 1_024;
+const PROGRESS_INTERVAL: u64 = 1_024;
 
 /// How far a simulation is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,9 +57,9 @@ pub struct PoolSettings {
 }
 
 /// A run that is under way.
-struct Live {
+struct RunState {
     id: Option<RunId>,
-    left_us: u64,
+    remaining_us: u64,
     start_us: u64,
     nodes: Vec<(u32, u32)>,
 }
@@ -67,24 +67,24 @@ struct Live {
 struct Replay<'a> {
     trace: &'a Trace,
     cluster: &'a Cluster,
-    trial: Trial,
+    sim: DryRun,
     /// When the trace begins there.
-    began_us: u64,
+    trace_start_us: u64,
     /// Numbers of users' and runs' names: what predictions go by.
     kinds: BTreeMap<&'a str, usize>,
     /// GPUs of the largest node: what a gang is cut into.
     node_gpus: u32,
     tenants: BTreeMap<&'a str, usize>,
     nodes: BTreeMap<NodeName, u32>,
-    live: Vec<Live>,
-    places: BTreeMap<RunId, usize>,
+    live: Vec<RunState>,
+    indexes: BTreeMap<RunId, usize>,
     /// When runs end that are not stopped before: with the attempt that it is true of.
     ends: BinaryHeap<Reverse<(u64, usize, u32)>>,
     /// Gangs under way that hold more than they ask for.
-    uneven: BTreeSet<usize>,
+    padded: BTreeSet<usize>,
     /// By how much each tenant's quota is raised for them.
     raised_gpus: Vec<u64>,
-    tallies: Vec<Tally>,
+    demand: Vec<DemandTracker>,
     outcome: Outcome,
 }
 
@@ -100,7 +100,7 @@ pub fn simulate(
     history: &Trace,
     settings: PoolSettings,
     progress: &mut dyn FnMut(Progress),
-) -> Result<Outcome, Refusal> {
+) -> Result<Outcome, Rejection> {
     let tenants: BTreeMap<&str, usize> = cluster
         .quota_milli
         .keys()
@@ -111,12 +111,12 @@ pub fn simulate(
         .zip(&cluster.nodes)
         .map(|(position, _)| Ok((node_name(position)?, position)))
         .collect::<Result<_, InvalidName>>()
-        .map_err(unnamed)?;
+        .map_err(invalid_name)?;
     let mut replay = Replay {
         trace,
         cluster,
-        trial: found(trace, cluster, settings)?,
-        began_us: 0,
+        sim: bootstrap(trace, cluster, settings)?,
+        trace_start_us: 0,
         kinds: history
             .runs
             .iter()
@@ -131,49 +131,53 @@ pub fn simulate(
         live: trace
             .runs
             .iter()
-            .map(|run| Live {
+            .map(|run| RunState {
                 id: None,
-                left_us: run.duration_us,
+                remaining_us: run.duration_us,
                 start_us: 0,
                 nodes: Vec::new(),
             })
             .collect(),
-        places: BTreeMap::new(),
+        indexes: BTreeMap::new(),
         ends: BinaryHeap::new(),
-        uneven: BTreeSet::new(),
+        padded: BTreeSet::new(),
         raised_gpus: vec![0; tenants.len()],
-        tallies: vec![Tally::default(); tenants.len()],
+        demand: vec![DemandTracker::default(); tenants.len()],
         tenants,
         outcome: Outcome {
-            runs: vec![Replayed::default(); trace.runs.len()],
-            stops: BTreeMap::new(),
+            runs: vec![SimulatedRun::default(); trace.runs.len()],
+            preemptions: BTreeMap::new(),
             fairness: Fairness::new(cluster.quota_milli.values().copied().collect()),
         },
     };
     replay.check()?;
     if settings.order == PoolOrder::ShortestPredicted {
-        replay.learn(history)?;
+        replay.train_predictor(history)?;
     }
     replay.run(progress)?;
     Ok(replay.outcome)
 }
 
 /// The platform before the first run: pools, nodes, tenants and their quotas.
-fn found(trace: &Trace, cluster: &Cluster, settings: PoolSettings) -> Result<Trial, Refusal> {
-    let mut trial = Trial::new(State::default(), 0);
+fn bootstrap(
+    trace: &Trace,
+    cluster: &Cluster,
+    settings: PoolSettings,
+) -> Result<DryRun, Rejection> {
+    let mut sim = DryRun::new(State::default(), 0);
     let level = match settings.shares_time_across_tenants {
         true => FEATURE_LEVEL,
         false => TIME_SHARING_LEVEL - 1,
     };
-    ask(
-        &mut trial,
+    try_apply(
+        &mut sim,
         Command::AdoptRules(commands::AdoptRules { level }),
     )?;
     // Traces carry no tags, and who pays is not asked here.
-    let mut policy = trial.state().policy().clone();
+    let mut policy = sim.state().policy().clone();
     policy.tag_mode = TagMode::Off;
-    ask(
-        &mut trial,
+    try_apply(
+        &mut sim,
         Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }),
@@ -182,10 +186,10 @@ fn found(trace: &Trace, cluster: &Cluster, settings: PoolSettings) -> Result<Tri
         .map(|tenant| pool_of(cluster, tenant))
         .collect();
     for pool in pools {
-        ask(
-            &mut trial,
+        try_apply(
+            &mut sim,
             Command::SetPool(commands::SetPool {
-                pool: pool_name(pool).map_err(unnamed)?,
+                pool: pool_name(pool).map_err(invalid_name)?,
                 description: None,
                 order: Some(settings.order),
                 age_bound_ms: settings.age_bound_ms,
@@ -204,34 +208,34 @@ fn found(trace: &Trace, cluster: &Cluster, settings: PoolSettings) -> Result<Tri
             // Nobody's: no run may go there.
             (Mode::Partition, None) => continue,
         };
-        let name = node_name(position).map_err(unnamed)?;
-        let description = describe(&name, pool_name(pool).map_err(unnamed)?, node.gpus);
-        ask(
-            &mut trial,
+        let name = node_name(position).map_err(invalid_name)?;
+        let description = describe(&name, pool_name(pool).map_err(invalid_name)?, node.gpus);
+        try_apply(
+            &mut sim,
             Command::RegisterNode(commands::RegisterNode {
                 description: Box::new(description),
             }),
         )?;
     }
     let node_gpus = largest_node(cluster);
-    let unasked = trace.runs.iter().map(|run| unasked_gpus(run, node_gpus));
-    let spare_gpus = unasked.fold(0, u32::saturating_add).min(MOST_SPARE_GPUS);
+    let padding = trace.runs.iter().map(|run| padding_gpus(run, node_gpus));
+    let spare_gpus = padding.fold(0, u32::saturating_add).min(MAX_PADDING_GPUS);
     if spare_gpus > 0 && cluster.mode == Mode::Shared {
         // Quotas may be raised by as much as it has, and no run asks for its model.
-        let spare = NodeName::new("spare").map_err(unnamed)?;
-        let mut description = describe(&spare, pool_name(0).map_err(unnamed)?, spare_gpus);
+        let spare = NodeName::new("spare").map_err(invalid_name)?;
+        let mut description = describe(&spare, pool_name(0).map_err(invalid_name)?, spare_gpus);
         for device in &mut description.devices {
             device.model = "spare".to_owned();
         }
-        ask(
-            &mut trial,
+        try_apply(
+            &mut sim,
             Command::RegisterNode(commands::RegisterNode {
                 description: Box::new(description),
             }),
         )?;
         let reason = "it stands for what gangs hold and did not ask for".to_owned();
-        ask(
-            &mut trial,
+        try_apply(
+            &mut sim,
             Command::Cordon(commands::Cordon {
                 node: spare,
                 reason,
@@ -239,9 +243,9 @@ fn found(trace: &Trace, cluster: &Cluster, settings: PoolSettings) -> Result<Tri
         )?;
     }
     for (position, quota_milli) in cluster.quota_milli.values().enumerate() {
-        let tenant = tenant_name(position).map_err(unnamed)?;
-        ask(
-            &mut trial,
+        let tenant = tenant_name(position).map_err(invalid_name)?;
+        try_apply(
+            &mut sim,
             Command::CreateTenant(commands::CreateTenant {
                 tenant: tenant.clone(),
                 parent: None,
@@ -250,16 +254,16 @@ fn found(trace: &Trace, cluster: &Cluster, settings: PoolSettings) -> Result<Tri
         )?;
         // What a tenant owns is its own, whatever the quota says.
         if cluster.mode == Mode::Shared {
-            ask(&mut trial, quota(tenant, *quota_milli)?)?;
+            try_apply(&mut sim, quota(tenant, *quota_milli)?)?;
         }
     }
-    Ok(trial)
+    Ok(sim)
 }
 
-fn quota(tenant: TenantName, quota_milli: u64) -> Result<Command, Refusal> {
+fn quota(tenant: TenantName, quota_milli: u64) -> Result<Command, Rejection> {
     Ok(Command::SetQuota(QuotaChange {
         tenant,
-        pool: pool_name(0).map_err(unnamed)?,
+        pool: pool_name(0).map_err(invalid_name)?,
         model: None,
         gpu_milli: Some(quota_milli),
         limit_milli: None,
@@ -268,13 +272,13 @@ fn quota(tenant: TenantName, quota_milli: u64) -> Result<Command, Refusal> {
 }
 
 /// Applies a command that must be accepted.
-fn ask(trial: &mut Trial, command: Command) -> Result<Vec<Event>, Refusal> {
-    let events = trial.apply(command);
+fn try_apply(sim: &mut DryRun, command: Command) -> Result<Vec<Event>, Rejection> {
+    let events = sim.apply(command);
     match events.iter().find_map(|event| match event {
-        Event::Rejected { refusal } => Some(refusal.clone()),
+        Event::Rejected { refusal: rejection } => Some(rejection.clone()),
         _ => None,
     }) {
-        Some(refusal) => Err(refusal),
+        Some(rejection) => Err(rejection),
         None => Ok(events),
     }
 }
@@ -302,8 +306,8 @@ fn tenant_name(tenant: usize) -> Result<TenantName, InvalidName> {
 }
 
 /// The refusal of a run whose tenant has no quota.
-fn unknown_tenant<'a>(run: &TraceRun, known: impl Iterator<Item = &'a str>) -> Refusal {
-    Refusal::invalid(format!(
+fn unknown_tenant<'a>(run: &TraceRun, known: impl Iterator<Item = &'a str>) -> Rejection {
+    Rejection::invalid(format!(
         "run {:?} is of tenant {:?}, which the cluster does not have",
         run.name, run.tenant
     ))
@@ -311,8 +315,8 @@ fn unknown_tenant<'a>(run: &TraceRun, known: impl Iterator<Item = &'a str>) -> R
     .hint("add the tenant and its quota to the cluster's file")
 }
 
-fn unnamed(error: InvalidName) -> Refusal {
-    Refusal::invalid(error.to_string()).allowed(error.allowed)
+fn invalid_name(error: InvalidName) -> Rejection {
+    Rejection::invalid(error.to_string()).allowed(error.allowed)
 }
 
 fn describe(name: &NodeName, pool: PoolName, gpus: u32) -> NodeDescription {
@@ -327,7 +331,7 @@ fn describe(name: &NodeName, pool: PoolName, gpus: u32) -> NodeDescription {
                 model: GPU_MODEL.to_owned(),
                 memory_mib: 1_024,
                 simulated: true,
-                wiring: DeviceWiring::default(),
+                wiring: DeviceTopology::default(),
             })
             .collect(),
         // Runs of a trace ask for GPUs alone.
@@ -347,46 +351,46 @@ fn largest_node(cluster: &Cluster) -> u32 {
 }
 
 /// GPUs that a gang holds on its whole nodes beyond those that it asks for.
-fn unasked_gpus(run: &TraceRun, node_gpus: u32) -> u32 {
+fn padding_gpus(run: &TraceRun, node_gpus: u32) -> u32 {
     run.gpus.div_ceil(node_gpus) * run.gpus.min(node_gpus) - run.gpus
 }
 
 impl Replay<'_> {
     /// Refuses, before anything is replayed, a run that never could start.
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), Rejection> {
         let mut seen = BTreeSet::new();
         for run in &self.trace.runs {
             let tenant = self.tenant(run)?;
             if !seen.insert((tenant, run.gpus)) {
                 continue;
             }
-            let admitted = self.trial.state().admit(
-                &tenant_name(tenant).map_err(unnamed)?,
+            let admitted = self.sim.state().admit(
+                &tenant_name(tenant).map_err(invalid_name)?,
                 None,
                 self.spec(run)?,
             );
-            admitted.map_err(|refusal| Refusal {
+            admitted.map_err(|rejection| Rejection {
                 message: format!(
                     "run {:?} asks for {} GPUs at once, and the platform refuses it: {}",
-                    run.name, run.gpus, refusal.message
+                    run.name, run.gpus, rejection.message
                 ),
                 // It speaks of flags that a trace does not have.
                 allowed: None,
                 hint: Some("leave the run out of the trace, or enlarge the cluster".to_owned()),
-                ..refusal
+                ..rejection
             })?;
         }
         Ok(())
     }
 
-    fn tenant(&self, run: &TraceRun) -> Result<usize, Refusal> {
+    fn tenant(&self, run: &TraceRun) -> Result<usize, Rejection> {
         self.tenants
             .get(run.tenant.as_str())
             .copied()
             .ok_or_else(|| unknown_tenant(run, self.tenants.keys().copied()))
     }
 
-    fn spec(&self, run: &TraceRun) -> Result<WorkloadSpec, Refusal> {
+    fn spec(&self, run: &TraceRun) -> Result<WorkloadSpec, Rejection> {
         let tenant = self.tenant(run)?;
         Ok(WorkloadSpec {
             name: match &run.kind {
@@ -397,7 +401,7 @@ impl Replay<'_> {
             gpus: Some(run.gpus.min(self.node_gpus)),
             gpu_model: Some(GPU_MODEL.to_owned()),
             nodes: run.gpus.div_ceil(self.node_gpus),
-            pool: Some(pool_name(pool_of(self.cluster, tenant)).map_err(unnamed)?),
+            pool: Some(pool_name(pool_of(self.cluster, tenant)).map_err(invalid_name)?),
             // The traces assume that every job resumes where it was stopped.
             launch: LaunchOptions {
                 allow_restart: true,
@@ -409,7 +413,7 @@ impl Replay<'_> {
 
     /// Has each run of a history take its time alone on the platform, in the order in which they ended,
     /// so that the state knows how long such runs take.
-    fn learn(&mut self, history: &Trace) -> Result<(), Refusal> {
+    fn train_predictor(&mut self, history: &Trace) -> Result<(), Rejection> {
         let mut ended: Vec<&TraceRun> = history.runs.iter().collect();
         ended.sort_by_key(|run| run.submitted_us.saturating_add_unsigned(run.duration_us));
         for run in ended {
@@ -417,40 +421,40 @@ impl Replay<'_> {
             if !self.tenants.contains_key(run.tenant.as_str()) {
                 continue;
             }
-            if let Some(id) = self.ask_for(run)? {
-                self.trial.plan();
-                self.trial
-                    .advance_to(self.trial.now_us().saturating_add(run.duration_us));
-                self.trial.end(id, &EndKind::Exited { code: 0 });
+            if let Some(id) = self.submit_spec(run)? {
+                self.sim.plan();
+                self.sim
+                    .advance_to(self.sim.now_us().saturating_add(run.duration_us));
+                self.sim.end(id, &EndKind::Exited { code: 0 });
             }
         }
-        self.began_us = self.trial.now_us().saturating_add(FORGOTTEN_US);
+        self.trace_start_us = self.sim.now_us().saturating_add(HISTORY_GAP_US);
         Ok(())
     }
 
-    fn run(&mut self, progress: &mut dyn FnMut(Progress)) -> Result<(), Refusal> {
+    fn run(&mut self, progress: &mut dyn FnMut(Progress)) -> Result<(), Rejection> {
         let mut order: Vec<(u64, usize)> = (0_usize..)
             .zip(&self.trace.runs)
-            .map(|(run, of)| (u64::try_from(of.submitted_us).unwrap_or(0), run))
+            .map(|(run, job)| (u64::try_from(job.submitted_us).unwrap_or(0), run))
             .collect();
         order.sort_unstable();
         let mut arrivals = order.into_iter().peekable();
-        let mut again_us = None;
+        let mut replan_us = None;
         let mut ended = 0;
         let mut events = 0_u64;
         while ended < self.trace.runs.len() {
             let next = [
                 arrivals.peek().map(|(at_us, _)| *at_us),
                 self.next_end_us(),
-                again_us,
+                replan_us,
             ];
             let Some(now_us) = next.into_iter().flatten().min() else {
                 break;
             };
             self.outcome
                 .fairness
-                .advance(now_us, &|tenant| self.tallies[tenant].standing());
-            self.trial.advance_to(self.began_us + now_us);
+                .advance(now_us, &|tenant| self.demand[tenant].demand());
+            self.sim.advance_to(self.trace_start_us + now_us);
             while self.next_end_us().is_some_and(|at_us| at_us <= now_us) {
                 self.end(now_us);
                 ended += 1;
@@ -458,19 +462,19 @@ impl Replay<'_> {
             while let Some((_, run)) = arrivals.next_if(|(at_us, _)| *at_us <= now_us) {
                 self.submit(run)?;
             }
-            again_us = self
-                .settle(now_us)?
-                .map(|at_us| at_us.saturating_sub(self.began_us))
+            replan_us = self
+                .plan_until_stable(now_us)?
+                .map(|at_us| at_us.saturating_sub(self.trace_start_us))
                 .filter(|at_us| *at_us > now_us);
-            if self.trial.state().outbox().len() > GATHERED_RECORDS {
-                let through = self.trial.state().outbox_sequence();
-                self.trial
+            if self.sim.state().outbox().len() > MAX_OUTBOX_RECORDS {
+                let through = self.sim.state().outbox_sequence();
+                self.sim
                     .apply(Command::AcknowledgeOutbox(commands::AcknowledgeOutbox {
                         through,
                     }));
             }
             events += 1;
-            if events.is_multiple_of(PROGRESS_EVERY) {
+            if events.is_multiple_of(PROGRESS_INTERVAL) {
                 progress(Progress { ended, now_us });
             }
         }
@@ -496,7 +500,7 @@ impl Replay<'_> {
     }
 
     fn is_active(&self, id: RunId, attempt: u32) -> bool {
-        let run = self.trial.state().runs().get(&id);
+        let run = self.sim.state().runs().get(&id);
         run.is_some_and(|run| {
             run.phase == RunPhase::Active
                 && run
@@ -509,38 +513,38 @@ impl Replay<'_> {
         let Some(Reverse((_, run, _))) = self.ends.pop() else {
             return;
         };
-        self.close(run, now_us);
+        self.end_segment(run, now_us);
         if let Some(id) = self.live[run].id {
-            self.trial.end(id, &EndKind::Exited { code: 0 });
+            self.sim.end(id, &EndKind::Exited { code: 0 });
         }
-        self.uneven.remove(&run);
+        self.padded.remove(&run);
     }
 
-    fn submit(&mut self, run: usize) -> Result<(), Refusal> {
-        let of = &self.trace.runs[run];
-        let id = self.ask_for(of)?;
+    fn submit(&mut self, run: usize) -> Result<(), Rejection> {
+        let job = &self.trace.runs[run];
+        let id = self.submit_spec(job)?;
         self.live[run].id = id;
-        if let Some((id, predicted_us)) = id.zip(of.predicted_us) {
-            self.trial.set_prediction(id, predicted_us.div_ceil(1000));
+        if let Some((id, predicted_us)) = id.zip(job.predicted_us) {
+            self.sim.set_prediction(id, predicted_us.div_ceil(1000));
         }
-        self.places.extend(id.map(|id| (id, run)));
-        self.tallies[self.tenants[of.tenant.as_str()]].wait(of.gpus);
-        if self.cluster.mode == Mode::Shared && unasked_gpus(of, self.node_gpus) > 0 {
-            self.uneven.insert(run);
+        self.indexes.extend(id.map(|id| (id, run)));
+        self.demand[self.tenants[job.tenant.as_str()]].enqueue(job.gpus);
+        if self.cluster.mode == Mode::Shared && padding_gpus(job, self.node_gpus) > 0 {
+            self.padded.insert(run);
         }
         Ok(())
     }
 
     /// Submits a run; the platform's own id of it.
-    fn ask_for(&mut self, run: &TraceRun) -> Result<Option<RunId>, Refusal> {
-        let tenant = tenant_name(self.tenant(run)?).map_err(unnamed)?;
+    fn submit_spec(&mut self, run: &TraceRun) -> Result<Option<RunId>, Rejection> {
+        let tenant = tenant_name(self.tenant(run)?).map_err(invalid_name)?;
         let spec = Box::new(self.spec(run)?);
-        let events = ask(
-            &mut self.trial,
+        let events = try_apply(
+            &mut self.sim,
             Command::Submit(commands::Submit {
                 spec,
                 // Traces name no users, or by their runs' kinds.
-                user: UserName::new(tenant.as_str()).map_err(unnamed)?,
+                user: UserName::new(tenant.as_str()).map_err(invalid_name)?,
                 tenant,
                 role: None,
             }),
@@ -552,123 +556,123 @@ impl Replay<'_> {
     }
 
     /// Plans until a plan changes nothing; answers when to plan again if nothing happens until then.
-    fn settle(&mut self, now_us: u64) -> Result<Option<u64>, Refusal> {
+    fn plan_until_stable(&mut self, now_us: u64) -> Result<Option<u64>, Rejection> {
         loop {
-            if !self.uneven.is_empty() || self.raised_gpus.iter().any(|gpus| *gpus > 0) {
-                self.settle_quotas()?;
+            if !self.padded.is_empty() || self.raised_gpus.iter().any(|gpus| *gpus > 0) {
+                self.adjust_quotas()?;
             }
-            let plan = self.trial.plan();
+            let plan = self.sim.plan();
             let mut changed = false;
             for placement in &plan.placements {
                 if self.is_active(placement.run, placement.attempt) {
                     changed = true;
-                    self.trial.start(placement.run);
-                    self.open(placement.run, placement.attempt, now_us);
+                    self.sim.start(placement.run);
+                    self.start_segment(placement.run, placement.attempt, now_us);
                 }
             }
             for preemption in &plan.preemptions {
-                changed |= self.make_way(preemption.run, now_us);
+                changed |= self.preempt(preemption.run, now_us);
             }
             if !changed {
-                return Ok(plan.again_at_us);
+                return Ok(plan.replan_at_us);
             }
         }
     }
 
     /// A run begins a spell on its nodes.
-    fn open(&mut self, id: RunId, attempt: u32, now_us: u64) {
-        let Some(run) = self.places.get(&id).copied() else {
+    fn start_segment(&mut self, id: RunId, attempt: u32, now_us: u64) {
+        let Some(run) = self.indexes.get(&id).copied() else {
             return;
         };
-        let of = &self.trace.runs[run];
-        let members = self
-            .trial
+        let job = &self.trace.runs[run];
+        let ranks = self
+            .sim
             .state()
             .runs()
             .get(&id)
             .and_then(|run| run.last_attempt())
             .map_or(&[][..], |attempt| &attempt.members);
-        let mut left = of.gpus;
-        let nodes = members
+        let mut left = job.gpus;
+        let nodes = ranks
             .iter()
-            .filter_map(|member| {
+            .filter_map(|rank| {
                 let gpus = left.min(self.node_gpus);
                 left -= gpus;
-                Some((*self.nodes.get(&member.node)?, gpus))
+                Some((*self.nodes.get(&rank.node)?, gpus))
             })
             .collect();
         let live = &mut self.live[run];
         live.nodes = nodes;
         live.start_us = now_us;
         self.ends
-            .push(Reverse((now_us + live.left_us, run, attempt)));
-        self.tallies[self.tenants[of.tenant.as_str()]].start(of.gpus);
+            .push(Reverse((now_us + live.remaining_us, run, attempt)));
+        self.demand[self.tenants[job.tenant.as_str()]].start(job.gpus);
     }
 
     /// Raises the quotas of tenants by what their gangs hold and did not ask for, and by what those want
     /// besides that wait and are within the quota by what they ask.
-    fn settle_quotas(&mut self) -> Result<(), Refusal> {
-        let mut more_gpus = vec![0; self.raised_gpus.len()];
-        for run in &self.uneven {
-            let of = &self.trace.runs[*run];
-            let tenant = self.tenants[of.tenant.as_str()];
-            let used_milli = self.tallies[tenant].standing().used_milli;
+    fn adjust_quotas(&mut self) -> Result<(), Rejection> {
+        let mut extra_gpus = vec![0; self.raised_gpus.len()];
+        for run in &self.padded {
+            let job = &self.trace.runs[*run];
+            let tenant = self.tenants[job.tenant.as_str()];
+            let used_milli = self.demand[tenant].demand().used_milli;
             let is_covered =
-                used_milli + u64::from(of.gpus) * 1_000 <= self.cluster.quota_milli[&of.tenant];
+                used_milli + u64::from(job.gpus) * 1_000 <= self.cluster.quota_milli[&job.tenant];
             if is_covered || !self.live[*run].nodes.is_empty() {
-                more_gpus[tenant] += u64::from(unasked_gpus(of, self.node_gpus));
+                extra_gpus[tenant] += u64::from(padding_gpus(job, self.node_gpus));
             }
         }
         for (tenant, quota_milli) in self.cluster.quota_milli.values().enumerate() {
-            if self.raised_gpus[tenant] != more_gpus[tenant] {
-                let name = tenant_name(tenant).map_err(unnamed)?;
-                let raised_milli = quota_milli + more_gpus[tenant] * 1_000;
+            if self.raised_gpus[tenant] != extra_gpus[tenant] {
+                let name = tenant_name(tenant).map_err(invalid_name)?;
+                let raised_milli = quota_milli + extra_gpus[tenant] * 1_000;
                 // Refused where more is held than the spare node has: then it is charged.
-                self.trial.apply(quota(name, raised_milli)?);
+                self.sim.apply(quota(name, raised_milli)?);
             }
         }
-        self.raised_gpus = more_gpus;
+        self.raised_gpus = extra_gpus;
         Ok(())
     }
 
     /// Ends a run's spell on its nodes.
-    fn close(&mut self, run: usize, now_us: u64) {
-        let of = &self.trace.runs[run];
+    fn end_segment(&mut self, run: usize, now_us: u64) {
+        let job = &self.trace.runs[run];
         let live = &mut self.live[run];
-        live.left_us = live.left_us.saturating_sub(now_us - live.start_us);
+        live.remaining_us = live.remaining_us.saturating_sub(now_us - live.start_us);
         self.outcome.runs[run].segments.push(Segment {
             start_us: live.start_us,
             end_us: now_us,
             nodes: std::mem::take(&mut live.nodes),
         });
-        self.tallies[self.tenants[of.tenant.as_str()]].stop(of.gpus);
+        self.demand[self.tenants[job.tenant.as_str()]].stop(job.gpus);
     }
 
     /// A run that was told to stop does, and waits again; false: it was not told.
-    fn make_way(&mut self, id: RunId, now_us: u64) -> bool {
+    fn preempt(&mut self, id: RunId, now_us: u64) -> bool {
         let stopping = self
-            .trial
+            .sim
             .state()
             .runs()
             .get(&id)
             .and_then(|run| run.stop_reason().cloned());
         let reason = match stopping {
-            Some(StopReason::Reclaimed { .. }) => Reason::Reclaimed,
-            Some(StopReason::Moved { .. }) => Reason::Moved,
-            Some(reason) if reason.claimant().is_some() => Reason::Displaced,
+            Some(StopReason::Reclaimed { .. }) => PreemptionKind::Reclaimed,
+            Some(StopReason::Moved { .. }) => PreemptionKind::Moved,
+            Some(reason) if reason.preemptor().is_some() => PreemptionKind::Displaced,
             _ => return false,
         };
-        let Some(run) = self.places.get(&id).copied() else {
+        let Some(run) = self.indexes.get(&id).copied() else {
             return false;
         };
-        *self.outcome.stops.entry(reason).or_default() += 1;
-        self.close(run, now_us);
-        self.trial.end(id, &EndKind::Stopped);
-        let of = &self.trace.runs[run];
-        let overhead_us = self.cluster.overhead_us(of.gpus);
-        self.live[run].left_us += overhead_us;
+        *self.outcome.preemptions.entry(reason).or_default() += 1;
+        self.end_segment(run, now_us);
+        self.sim.end(id, &EndKind::Stopped);
+        let job = &self.trace.runs[run];
+        let overhead_us = self.cluster.overhead_us(job.gpus);
+        self.live[run].remaining_us += overhead_us;
         self.outcome.runs[run].overhead_us += overhead_us;
-        self.tallies[self.tenants[of.tenant.as_str()]].wait(of.gpus);
+        self.demand[self.tenants[job.tenant.as_str()]].enqueue(job.gpus);
         true
     }
 }

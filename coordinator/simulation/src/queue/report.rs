@@ -1,6 +1,6 @@
 //! The figures of a simulation, by the definitions of the traces' own scorer.
 
-use super::{Cluster, Outcome, Reason, Replayed, Trace, TraceRun};
+use super::{Cluster, Outcome, PreemptionKind, SimulatedRun, Trace, TraceRun};
 use serde::Serialize;
 
 const SECOND_US: f64 = 1e6;
@@ -71,7 +71,8 @@ pub struct TenantReport {
 impl Report {
     /// The figures of a trace that was replayed to its end.
     pub fn new(trace: &Trace, cluster: &Cluster, outcome: &Outcome) -> Self {
-        let replayed: Vec<(&TraceRun, &Replayed)> = trace.runs.iter().zip(&outcome.runs).collect();
+        let replayed: Vec<(&TraceRun, &SimulatedRun)> =
+            trace.runs.iter().zip(&outcome.runs).collect();
         let waits = sorted_waits(replayed.iter().copied());
         let completion_us: f64 = replayed
             .iter()
@@ -82,7 +83,7 @@ impl Report {
         let ended_us = outcome
             .runs
             .iter()
-            .map(Replayed::ended_us)
+            .map(SimulatedRun::ended_us)
             .max()
             .unwrap_or(0);
         let gpus: u64 = cluster.nodes.iter().map(|node| u64::from(node.gpus)).sum();
@@ -99,7 +100,7 @@ impl Report {
                 held * u128::from(segment.end_us.min(last_us).saturating_sub(segment.start_us))
             })
             .sum();
-        let stops = |reason| outcome.stops.get(&reason).copied().unwrap_or(0);
+        let count = |reason| outcome.preemptions.get(&reason).copied().unwrap_or(0);
         let tenants: Vec<TenantReport> = cluster
             .quota_milli
             .iter()
@@ -120,7 +121,7 @@ impl Report {
                 }
             })
             .collect();
-        let asking = || tenants.iter().filter(|tenant| tenant.runs > 0);
+        let active_tenants = || tenants.iter().filter(|tenant| tenant.runs > 0);
         Self {
             runs: trace.runs.len(),
             average_completion_s: rounded(
@@ -132,20 +133,20 @@ impl Report {
             p99_queue_s: percentile_s(&waits, 99.0),
             p999_queue_s: percentile_s(&waits, 99.9),
             longest_queue_s: percentile_s(&waits, 100.0),
-            preemptions: outcome.stops.values().sum(),
-            reclaimed: stops(Reason::Reclaimed),
-            displaced: stops(Reason::Displaced),
-            moved: stops(Reason::Moved),
+            preemptions: outcome.preemptions.values().sum(),
+            reclaimed: count(PreemptionKind::Reclaimed),
+            displaced: count(PreemptionKind::Displaced),
+            moved: count(PreemptionKind::Moved),
             gpus,
             makespan_s: rounded(ended_us.saturating_sub(first_us) as f64 / SECOND_US, 3),
             utilisation_of_submit_window: rounded(
                 busy_gpu_us as f64 / (gpus as f64 * (last_us - first_us).max(1) as f64),
                 5,
             ),
-            least_quota_satisfaction: asking()
+            least_quota_satisfaction: active_tenants()
                 .map(|tenant| tenant.quota_satisfaction)
                 .fold(1.0, f64::min),
-            worst_quota_violation_share: asking()
+            worst_quota_violation_share: active_tenants()
                 .map(|tenant| tenant.quota_violation_share)
                 .fold(0.0, f64::max),
             tenants,
@@ -157,7 +158,7 @@ fn submitted_us(run: &TraceRun) -> u64 {
     u64::try_from(run.submitted_us).unwrap_or(0)
 }
 
-fn sorted_waits<'a>(runs: impl Iterator<Item = (&'a TraceRun, &'a Replayed)>) -> Vec<u64> {
+fn sorted_waits<'a>(runs: impl Iterator<Item = (&'a TraceRun, &'a SimulatedRun)>) -> Vec<u64> {
     let mut waits: Vec<u64> = runs
         .map(|(run, replayed)| {
             replayed

@@ -1,6 +1,6 @@
 //! The schedule, as CSV: one row for each spell of a run on its nodes.
 
-use super::seconds::print_us;
+use super::seconds::format_us;
 use super::{Cluster, Outcome, Trace};
 use std::io::{self, Write};
 
@@ -27,8 +27,8 @@ pub fn write_schedule(
             table.write_record([
                 run.name.as_str(),
                 &number.to_string(),
-                &print_us(segment.start_us),
-                &print_us(segment.end_us),
+                &format_us(segment.start_us),
+                &format_us(segment.end_us),
                 &nodes.join(";"),
             ])?;
         }

@@ -25,7 +25,7 @@ pub(super) fn parse_us(text: &str) -> Option<i64> {
 }
 
 /// Writes microseconds as decimal seconds, whole ones without a fraction.
-pub(super) fn print_us(us: u64) -> String {
+pub(super) fn format_us(us: u64) -> String {
     let (whole, fraction) = (us / SECOND_US, us % SECOND_US);
     if fraction == 0 {
         return whole.to_string();
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_are_read_and_written_exactly() {
+    fn parses_and_formats_seconds_exactly() {
         for (text, us) in [
             ("0", 0),
             ("27", 27_000_000),
@@ -64,8 +64,8 @@ mod tests {
         ] {
             assert_eq!(parse_us(text), None, "{text}");
         }
-        assert_eq!(print_us(27_000_000), "27");
-        assert_eq!(print_us(1_500_000), "1.5");
-        assert_eq!(print_us(1), "0.000001");
+        assert_eq!(format_us(27_000_000), "27");
+        assert_eq!(format_us(1_500_000), "1.5");
+        assert_eq!(format_us(1), "0.000001");
     }
 }

@@ -34,14 +34,14 @@ fn schedule(trace: &Trace, cluster: &Cluster) -> String {
 }
 
 #[test]
-fn four_days_of_philly_come_to_these_figures() {
+fn philly_sample_report_matches_snapshot() {
     let (trace, cluster) = (trace(JOBS), cluster(CLUSTER));
     let report = Report::new(&trace, &cluster, &replay(&trace, &cluster));
     insta::assert_json_snapshot!("philly", report);
 }
 
 #[test]
-fn every_run_gets_its_time_on_consolidated_nodes_and_no_gpu_is_given_twice() {
+fn runs_complete_on_consolidated_nodes_without_oversubscription() {
     let (trace, cluster) = (trace(JOBS), cluster(CLUSTER));
     let outcome = replay(&trace, &cluster);
     // At equal moments what is freed comes before what is taken.
@@ -70,21 +70,25 @@ fn every_run_gets_its_time_on_consolidated_nodes_and_no_gpu_is_given_twice() {
     }
     changes.sort_unstable();
     let mut used = vec![0_u32; cluster.nodes.len()];
-    for (_, takes, node, gpus) in changes {
+    for (_, allocates, node, gpus) in changes {
         let used = &mut used[node as usize];
-        *used = if takes { *used + gpus } else { *used - gpus };
+        *used = if allocates {
+            *used + gpus
+        } else {
+            *used - gpus
+        };
         assert!(*used <= 8);
     }
 }
 
 #[test]
-fn what_is_decided_before_a_moment_does_not_depend_on_what_comes_after() {
+fn decisions_do_not_depend_on_future_durations() {
     let (trace, cluster) = (trace(JOBS), cluster(CLUSTER));
-    let known = replay(&trace, &cluster);
+    let baseline = replay(&trace, &cluster);
     for at_us in [40_000_000_000_u64, 170_000_000_000, 400_000_000_000] {
         let mut other = trace.clone();
         let mut changed = 0;
-        for (position, (run, replayed)) in other.runs.iter_mut().zip(&known.runs).enumerate() {
+        for (position, (run, replayed)) in other.runs.iter_mut().zip(&baseline.runs).enumerate() {
             if replayed.ended_us() <= at_us {
                 continue;
             }
@@ -109,7 +113,7 @@ fn what_is_decided_before_a_moment_does_not_depend_on_what_comes_after() {
             if run.submitted_us as u64 > at_us {
                 continue;
             }
-            let seen = |outcome: &Outcome| -> Vec<Segment> {
+            let segments_before = |outcome: &Outcome| -> Vec<Segment> {
                 outcome.runs[position]
                     .segments
                     .iter()
@@ -127,13 +131,18 @@ fn what_is_decided_before_a_moment_does_not_depend_on_what_comes_after() {
                     })
                     .collect()
             };
-            assert_eq!(seen(&known), seen(&after), "{} at {at_us}", run.name);
+            assert_eq!(
+                segments_before(&baseline),
+                segments_before(&after),
+                "{} at {at_us}",
+                run.name
+            );
         }
     }
 }
 
 #[test]
-fn a_gang_that_does_not_fill_its_nodes_is_charged_for_what_it_asked() {
+fn padded_gang_is_charged_only_for_requested_gpus() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"prefix": "n", "count": 3, "gpus": 8}],
             "tenants": {"x": {"quota": 16}, "y": {"quota": 8}}}"#,
@@ -149,7 +158,7 @@ fn a_gang_that_does_not_fill_its_nodes_is_charged_for_what_it_asked() {
 }
 
 #[test]
-fn each_tenant_of_a_partitioned_cluster_has_a_pool_of_its_own() {
+fn partitioned_cluster_has_one_pool_per_tenant() {
     let cluster = cluster(
         r#"{"mode": "partition", "nodes": [{"id": "a", "gpus": 8, "tenant": "x"},
             {"prefix": "b", "count": 1, "gpus": 4, "tenant": "y"}],
@@ -168,7 +177,7 @@ fn each_tenant_of_a_partitioned_cluster_has_a_pool_of_its_own() {
 }
 
 #[test]
-fn an_owner_has_its_quota_back_once_the_borrower_has_run_for_its_first_while() {
+fn owner_reclaims_after_minimum_run_time() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 8}],
             "tenants": {"x": {"quota": 0}, "y": {"quota": 8}}}"#,
@@ -183,7 +192,7 @@ fn an_owner_has_its_quota_back_once_the_borrower_has_run_for_its_first_while() {
 }
 
 #[test]
-fn a_preempted_run_pays_for_it_and_times_stay_exact() {
+fn preemption_adds_exact_overhead() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 8}],
             "tenants": {"x": {"quota": 0}, "y": {"quota": 8}}}"#,
@@ -198,7 +207,7 @@ fn a_preempted_run_pays_for_it_and_times_stay_exact() {
 }
 
 #[test]
-fn a_history_foretells_durations_where_the_pool_goes_by_them() {
+fn history_trains_shortest_predicted_order() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 1}], "tenants": {"x": {"quota": 1}}}"#,
     );
@@ -225,7 +234,7 @@ fn a_history_foretells_durations_where_the_pool_goes_by_them() {
 }
 
 #[test]
-fn the_pred_column_orders_the_queue() {
+fn pred_column_orders_the_queue() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 1}], "tenants": {"x": {"quota": 1}}}"#,
     );
@@ -261,12 +270,12 @@ fn a_wrong_trace_is_refused_with_what_is_allowed() {
         "job_id,submit,tenant,gpus,duration\nx,0,a,1,1\nx,2,a,1,1\n",
         "job_id,submit,tenant,gpus,duration\nx,0,a\n",
     ] {
-        let refusal = Trace::read(rows.as_bytes(), "jobs.csv").expect_err("a wrong trace");
+        let rejection = Trace::read(rows.as_bytes(), "jobs.csv").expect_err("a wrong trace");
         writeln!(
             said,
             "{} | {}",
-            refusal.message,
-            refusal.allowed.unwrap_or_default()
+            rejection.message,
+            rejection.allowed.unwrap_or_default()
         )
         .expect("a string takes all");
     }
@@ -298,12 +307,13 @@ fn a_wrong_cluster_is_refused_with_what_is_allowed() {
                 "preempt_overhead": {{"many": 1}}}}"#
         ),
     ] {
-        let refusal = Cluster::read(json.as_bytes(), "cluster.json").expect_err("a wrong cluster");
+        let rejection =
+            Cluster::read(json.as_bytes(), "cluster.json").expect_err("a wrong cluster");
         writeln!(
             said,
             "{} | {}",
-            refusal.message,
-            refusal.allowed.unwrap_or_default()
+            rejection.message,
+            rejection.allowed.unwrap_or_default()
         )
         .expect("a string takes all");
     }
@@ -311,7 +321,7 @@ fn a_wrong_cluster_is_refused_with_what_is_allowed() {
 }
 
 #[test]
-fn what_the_platform_would_refuse_is_refused_before_anything_is_replayed() {
+fn rejects_unschedulable_runs_before_replay() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"prefix": "n", "count": 2, "gpus": 8}],
             "tenants": {"x": {"quota": 16}}}"#,
@@ -320,13 +330,13 @@ fn what_the_platform_would_refuse_is_refused_before_anything_is_replayed() {
     for row in ["1,0,y,1,1", "1,0,x,17,1"] {
         let trace = trace(&format!("{HEADER}{row}\n"));
         let history = Trace::default();
-        let refusal =
+        let rejection =
             simulate(&trace, &cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect_err("no room");
         writeln!(
             said,
             "{} | {}",
-            refusal.message,
-            refusal.allowed.unwrap_or_default()
+            rejection.message,
+            rejection.allowed.unwrap_or_default()
         )
         .expect("a string takes all");
     }
@@ -337,7 +347,7 @@ fn what_the_platform_would_refuse_is_refused_before_anything_is_replayed() {
 }
 
 #[test]
-fn a_gzipped_trace_reads_like_a_plain_one() {
+fn reads_gzipped_trace() {
     use std::io::Write as _;
     let mut gzipped = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzipped

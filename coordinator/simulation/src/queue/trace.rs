@@ -1,12 +1,12 @@
 //! A trace: runs as they were submitted to some cluster, from CSV.
 
 use super::seconds::parse_us;
-use coordinator_admission::Refusal;
+use coordinator_admission::Rejection;
 use flate2::bufread::MultiGzDecoder;
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
 
-const NEEDED: [&str; 5] = ["job_id", "submit", "tenant", "gpus", "duration"];
+const REQUIRED_COLUMNS: [&str; 5] = ["job_id", "submit", "tenant", "gpus", "duration"];
 const HINT: &str =
     "a trace has the columns job_id,submit,tenant,gpus,duration and optionally user,name,pred";
 
@@ -42,10 +42,10 @@ impl Trace {
     /// # Errors
     ///
     /// Refuses what is no table, lacks a column, repeats a name or holds a number that cannot be.
-    pub fn read(reader: impl BufRead, name: &str) -> Result<Self, Refusal> {
+    pub fn read(reader: impl BufRead, name: &str) -> Result<Self, Rejection> {
         let trace = read(reader, name, 0)?;
         if trace.runs.is_empty() {
-            return Err(Refusal::invalid(format!("{name} holds no runs"))
+            return Err(Rejection::invalid(format!("{name} holds no runs"))
                 .allowed("at least one row below the header")
                 .hint(HINT));
         }
@@ -57,15 +57,15 @@ impl Trace {
     /// # Errors
     ///
     /// As for [`Trace::read`].
-    pub fn read_history(reader: impl BufRead, name: &str) -> Result<Self, Refusal> {
+    pub fn read_history(reader: impl BufRead, name: &str) -> Result<Self, Rejection> {
         read(reader, name, i64::MIN)
     }
 }
 
-fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace, Refusal> {
+fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace, Rejection> {
     let start = reader
         .fill_buf()
-        .map_err(|error| Refusal::invalid(format!("cannot read {name}: {error}")))?;
+        .map_err(|error| Rejection::invalid(format!("cannot read {name}: {error}")))?;
     // Known by its first bytes and not by its name, so that a pipe may carry either.
     let plain: Box<dyn Read + '_> = if start.starts_with(&[0x1f, 0x8b]) {
         Box::new(MultiGzDecoder::new(reader))
@@ -75,34 +75,34 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
     let mut table = csv::ReaderBuilder::new()
         .trim(csv::Trim::All)
         .from_reader(plain);
-    let unreadable = |error: csv::Error| {
-        Refusal::invalid(format!("cannot read {name}: {error}"))
+    let csv_error = |error: csv::Error| {
+        Rejection::invalid(format!("cannot read {name}: {error}"))
             .allowed("CSV with a header, in UTF-8, gzipped or not")
             .hint(HINT)
     };
     let columns: BTreeMap<String, usize> = table
         .headers()
-        .map_err(unreadable)?
+        .map_err(csv_error)?
         .iter()
         .enumerate()
         .map(|(position, column)| (column.trim_start_matches('\u{feff}').to_owned(), position))
         .collect();
-    let missing: Vec<&str> = NEEDED
+    let missing: Vec<&str> = REQUIRED_COLUMNS
         .into_iter()
         .filter(|column| !columns.contains_key(*column))
         .collect();
     if !missing.is_empty() {
-        let has: Vec<&str> = columns
+        let present: Vec<&str> = columns
             .keys()
             .map(String::as_str)
             .filter(|column| !column.is_empty())
             .collect();
-        let found = if has.is_empty() {
+        let found = if present.is_empty() {
             "it is empty".to_owned()
         } else {
-            format!("it has {}", has.join(", "))
+            format!("it has {}", present.join(", "))
         };
-        return Err(Refusal::invalid(format!(
+        return Err(Rejection::invalid(format!(
             "{name} lacks the column {}: {found}",
             missing.join(", ")
         ))
@@ -111,7 +111,7 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     let mut runs = Vec::new();
     for (line, row) in (2..).zip(table.records()) {
-        let row = row.map_err(unreadable)?;
+        let row = row.map_err(csv_error)?;
         let cell = |column: &str| {
             columns
                 .get(column)
@@ -119,14 +119,14 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
                 .filter(|text| !text.is_empty())
         };
         let run = read_run(&cell, earliest_us).map_err(|(column, allowed)| {
-            Refusal::invalid(format!(
+            Rejection::invalid(format!(
                 "{name}, line {line}: {column} is {:?}",
                 cell(column).unwrap_or_default()
             ))
             .allowed(allowed)
         })?;
         if let Some(first) = seen.insert(run.name.clone(), line) {
-            return Err(Refusal::invalid(format!(
+            return Err(Rejection::invalid(format!(
                 "{name}, line {line}: job_id {:?} is also on line {first}",
                 run.name
             ))

@@ -5,7 +5,7 @@
 
 use super::context::{Leader, every};
 use coordinator_core::commands::{Command, ComposeMessage, NoteDelivery};
-use coordinator_core::notifications::{Channel, cut_to};
+use coordinator_core::notifications::{Channel, truncate_with_ellipsis};
 use coordinator_core::state::State;
 use coordinator_services::channels::{self, Receiver};
 use futures::StreamExt as _;
@@ -14,26 +14,26 @@ use platform_transport::Backoff;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SECOND_US: u64 = 1_000_000;
 /// A burst is over when nothing new has come for this long.
-const QUIET_US: u64 = 3 * SECOND_US;
+const DEBOUNCE_US: u64 = 3 * SECOND_US;
 /// Longest time that a notice waits for the end of its burst.
-const LONGEST_BURST_US: u64 = 60 * SECOND_US;
+const MAX_BATCH_DELAY_US: u64 = 60 * SECOND_US;
 /// The pause after a failed try of a channel.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// An error may quote a mail server, and is stored in the log.
-const LONGEST_ERROR_BYTES: usize = 500;
+const MAX_ERROR_BYTES: usize = 500;
 
 /// Decides which channels are due. A new leader starts with none paused, so it tries each at once.
 #[derive(Debug, Default)]
-struct Pacing(BTreeMap<u64, Pace>);
+struct Pacing(BTreeMap<u64, ChannelPacing>);
 
 #[derive(Debug, Default)]
-struct Pace {
+struct ChannelPacing {
     /// The revision of the channel that was tried last.
     revision: u64,
-    is_busy: bool,
+    in_flight: bool,
     /// Consecutive failed tries.
     failures: u32,
     ended_us: u64,
@@ -42,17 +42,17 @@ struct Pace {
 impl Pacing {
     /// The channels to try now. They count as busy until [`Self::end`].
     fn begin(&mut self, state: &State, now_us: u64) -> Vec<u64> {
-        let mut before = std::mem::take(&mut self.0);
+        let mut previous = std::mem::take(&mut self.0);
         let mut due = Vec::new();
         for channel in &state.notifications().channels {
-            let known = before.remove(&channel.id);
-            let known = known.filter(|pace| pace.is_busy || pace.revision == channel.revision);
+            let known = previous.remove(&channel.id);
+            let known = known.filter(|pace| pace.in_flight || pace.revision == channel.revision);
             let mut pace = known.unwrap_or_default();
             // Distances and not deadlines, so that a clock that is set back stops no channel.
             let elapsed = Duration::from_micros(now_us.abs_diff(pace.ended_us));
-            let is_paused = pace.failures > 0 && elapsed < BACKOFF.delay(pace.failures - 1);
-            if !pace.is_busy && !is_paused && has_message(channel, now_us) {
-                (pace.is_busy, pace.revision) = (true, channel.revision);
+            let in_backoff = pace.failures > 0 && elapsed < BACKOFF.delay(pace.failures - 1);
+            if !pace.in_flight && !in_backoff && has_message(channel, now_us) {
+                (pace.in_flight, pace.revision) = (true, channel.revision);
                 due.push(channel.id);
             }
             self.0.insert(channel.id, pace);
@@ -62,7 +62,7 @@ impl Pacing {
 
     fn end(&mut self, channel: u64, is_delivered: bool, now_us: u64) {
         if let Some(pace) = self.0.get_mut(&channel) {
-            (pace.is_busy, pace.ended_us) = (false, now_us);
+            (pace.in_flight, pace.ended_us) = (false, now_us);
             pace.failures = if is_delivered { 0 } else { pace.failures + 1 };
         }
     }
@@ -74,17 +74,17 @@ fn has_message(channel: &Channel, now_us: u64) -> bool {
     let ends = waiting.front().zip(waiting.back());
     channel.queue.sending.is_some()
         || ends.is_some_and(|(oldest, newest)| {
-            now_us.abs_diff(newest.at_us) >= QUIET_US
-                || now_us.abs_diff(oldest.at_us) >= LONGEST_BURST_US
+            now_us.abs_diff(newest.at_us) >= DEBOUNCE_US
+                || now_us.abs_diff(oldest.at_us) >= MAX_BATCH_DELAY_US
         })
 }
 
 /// The command that records the end of a try. `None` for an error that the log has already, so that an outage does not
 /// fill the log and the audit.
 fn record(channel: &Channel, key: String, error: Option<String>) -> Option<Command> {
-    let known = channel.queue.failure.as_ref().map(|one| &one.error);
-    let is_news = error.is_none() || error.as_ref() != known;
-    is_news.then_some(Command::NoteDelivery(NoteDelivery {
+    let known = channel.queue.failure.as_ref().map(|failure| &failure.error);
+    let has_changed = error.is_none() || error.as_ref() != known;
+    has_changed.then_some(Command::NoteDelivery(NoteDelivery {
         channel: channel.id,
         key,
         error,
@@ -92,16 +92,16 @@ fn record(channel: &Channel, key: String, error: Option<String>) -> Option<Comma
 }
 
 pub async fn run(leader: &Leader) {
-    let mut ticks = every(LOOK_EVERY);
+    let mut ticks = every(POLL_INTERVAL);
     let mut pacing = Pacing::default();
-    let mut tries = FuturesUnordered::new();
+    let mut attempts = FuturesUnordered::new();
     loop {
         tokio::select! {
             _ = ticks.tick() => {
                 let due = leader.read(|state| pacing.begin(state, coordinator_driver::now_us()));
-                tries.extend(due.into_iter().map(|id| async move { (id, deliver(leader, id).await) }));
+                attempts.extend(due.into_iter().map(|id| async move { (id, deliver(leader, id).await) }));
             }
-            Some((id, delivered)) = tries.next() => pacing.end(id, delivered.is_some(), coordinator_driver::now_us()),
+            Some((id, delivered)) = attempts.next() => pacing.end(id, delivered.is_some(), coordinator_driver::now_us()),
         }
     }
 }
@@ -121,7 +121,7 @@ async fn deliver(leader: &Leader, id: u64) -> Option<()> {
     let (message, receiver) = leader.read(|state| {
         let channel = state.notifications().channel(id)?;
         let message = channels::message(channel.queue.sending.as_ref()?);
-        Some((message, Receiver::of(state, &leader.seal, channel)))
+        Some((message, Receiver::new(state, &leader.cipher, channel)))
     })?;
     let sent = receiver.send(&message).await;
     let outcome = if sent.is_ok() { "delivered" } else { "failed" };
@@ -130,7 +130,7 @@ async fn deliver(leader: &Leader, id: u64) -> Option<()> {
         Some(hint) => format!("{error}; {hint}"),
         None => error.to_string(),
     });
-    let error = error.map(|error| cut_to(&error, LONGEST_ERROR_BYTES));
+    let error = error.map(|error| truncate_with_ellipsis(&error, MAX_ERROR_BYTES));
     let command =
         leader.read(|state| record(state.notifications().channel(id)?, message.key, error));
     if let Some(command) = command {

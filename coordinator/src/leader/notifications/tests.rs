@@ -14,7 +14,7 @@ use std::ops::Range;
 enum Endpoint {
     Accepts,
     Fails,
-    NeverAnswers,
+    Hangs,
 }
 
 #[derive(Default)]
@@ -88,7 +88,7 @@ impl Simulation {
             let message = self.channel(id).queue.sending.clone().unwrap();
             self.requests.push((id, self.now_s, message));
             let error = match endpoint(id) {
-                Endpoint::NeverAnswers => continue,
+                Endpoint::Hangs => continue,
                 Endpoint::Fails => Some("answered 503".to_owned()),
                 Endpoint::Accepts => None,
             };
@@ -99,7 +99,7 @@ impl Simulation {
         }
     }
 
-    fn pass(&mut self, seconds: u64, endpoint: Endpoint) {
+    fn advance(&mut self, seconds: u64, endpoint: Endpoint) {
         (0..seconds).for_each(|_| self.tick(|_| endpoint));
     }
 
@@ -130,13 +130,13 @@ impl Simulation {
 }
 
 #[test]
-fn an_hour_of_outage_and_a_new_leader_lose_nothing_and_delay_no_other_channel() {
+fn outage_and_failover_lose_nothing_and_delay_no_other_channel() {
     let mut simulation = Simulation::default();
     let [down, silent, healthy] =
         ["down", "silent", "healthy"].map(|name| simulation.add_channel(name));
     let endpoint = |id| match id {
         _ if id == down => Endpoint::Fails,
-        _ if id == silent => Endpoint::NeverAnswers,
+        _ if id == silent => Endpoint::Hangs,
         _ => Endpoint::Accepts,
     };
     for number in 0..720 {
@@ -147,11 +147,11 @@ fn an_hour_of_outage_and_a_new_leader_lose_nothing_and_delay_no_other_channel() 
             simulation.change_leader();
         }
     }
-    let tries = simulation
+    let attempts = simulation
         .requests
         .iter()
         .filter(|request| request.0 == down);
-    let seconds: Vec<u64> = tries.map(|request| request.1).collect();
+    let seconds: Vec<u64> = attempts.map(|request| request.1).collect();
     let pauses: Vec<u64> = seconds.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert_eq!(pauses[..11], [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
     assert_eq!(simulation.messages(down).len(), 1, "every try was the same");
@@ -162,7 +162,7 @@ fn an_hour_of_outage_and_a_new_leader_lose_nothing_and_delay_no_other_channel() 
     simulation
         .pacing
         .end(silent, false, simulation.now_s * SECOND_US);
-    simulation.pass(310, Endpoint::Accepts);
+    simulation.advance(310, Endpoint::Accepts);
     for id in [down, silent, healthy] {
         simulation.assert_received(id, 0..720);
     }
@@ -170,14 +170,14 @@ fn an_hour_of_outage_and_a_new_leader_lose_nothing_and_delay_no_other_channel() 
 }
 
 #[test]
-fn a_burst_is_one_message_and_an_endless_one_is_sent_each_minute() {
+fn bursts_are_batched_for_at_most_one_minute() {
     let mut simulation = Simulation::default();
     let id = simulation.add_channel("chat");
     for number in 0..90 {
         simulation.notify(number);
-        simulation.pass(1, Endpoint::Accepts);
+        simulation.advance(1, Endpoint::Accepts);
     }
-    simulation.pass(3, Endpoint::Accepts);
+    simulation.advance(3, Endpoint::Accepts);
     let sizes: Vec<_> = simulation
         .messages(id)
         .iter()
@@ -188,34 +188,34 @@ fn a_burst_is_one_message_and_an_endless_one_is_sent_each_minute() {
 }
 
 #[test]
-fn a_full_queue_drops_its_oldest_notices_and_the_next_message_counts_them() {
+fn full_queue_drops_oldest_notices_and_reports_count() {
     let mut simulation = Simulation::default();
     let id = simulation.add_channel("chat");
     simulation.text = "x".repeat(10_000);
     (0..250).for_each(|number| simulation.notify(number));
     let dropped = simulation.channel(id).queue.dropped();
     assert!((40..50).contains(&dropped), "{dropped}");
-    simulation.pass(80, Endpoint::Accepts);
+    simulation.advance(80, Endpoint::Accepts);
     simulation.assert_received(id, dropped..250);
     assert_eq!(simulation.messages(id)[0].dropped, dropped);
     assert_eq!(simulation.channel(id).queue.dropped(), 0);
 }
 
 #[test]
-fn new_settings_end_the_pause_and_a_late_confirmation_removes_no_later_message() {
+fn settings_change_resets_backoff_and_stale_ack_is_ignored() {
     let mut simulation = Simulation::default();
     let id = simulation.add_channel("chat");
     simulation.notify(0);
-    simulation.pass(600, Endpoint::Fails);
+    simulation.advance(600, Endpoint::Fails);
     let late = simulation.record(id, None).unwrap();
     simulation.apply(Command::AllowNetwork(AllowNetwork {
         network: "10.0.0.0/8".to_owned(),
         is_allowed: true,
     }));
-    simulation.pass(1, Endpoint::Accepts);
+    simulation.advance(1, Endpoint::Accepts);
     simulation.assert_received(id, 0..1);
     simulation.notify(1);
-    simulation.pass(3, Endpoint::Fails);
+    simulation.advance(3, Endpoint::Fails);
     simulation.apply(late);
     assert!(simulation.channel(id).queue.sending.is_some());
 }

@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Gateways tell every second.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A release as it stands.
-struct Scaled {
+struct ScalingTarget {
     replicas: u32,
     ready: u32,
     /// Of the replicas that are ready.
@@ -24,26 +24,26 @@ struct Scaled {
 
 pub async fn run(leader: &Leader) {
     let mut scalers: BTreeMap<(ModelName, u64), Scaler> = BTreeMap::new();
-    let mut ticks = every(LOOK_EVERY);
+    let mut ticks = every(POLL_INTERVAL);
     loop {
         ticks.tick().await;
-        let releases = leader.read(scaled);
+        let releases = leader.read(scaling_targets);
         scalers.retain(|release, _| releases.contains_key(release));
         for ((model, version), release) in releases {
             let load = Load {
                 ready: release.ready,
                 in_flight: leader.traffic.in_flight(&model, version),
-                answered: leader.traffic.requests(&model, version),
-                gpu_percent: leader.hub.busy_percent(&release.devices),
+                completed: leader.traffic.requests(&model, version),
+                gpu_percent: leader.sessions.busy_percent(&release.devices),
             };
             let scaler = scalers.entry((model.clone(), version)).or_default();
-            let looked = scaler.look(
+            let desired = scaler.observe(
                 coordinator_driver::now_us(),
                 release.replicas,
                 load,
                 release.bounds,
             );
-            let Some(replicas) = looked else {
+            let Some(replicas) = desired else {
                 continue;
             };
             let command = Command::Autoscale(commands::Autoscale {
@@ -56,40 +56,44 @@ pub async fn run(leader: &Leader) {
     }
 }
 
-fn scaled(state: &State) -> BTreeMap<(ModelName, u64), Scaled> {
+fn scaling_targets(state: &State) -> BTreeMap<(ModelName, u64), ScalingTarget> {
     let policy = &state.policy().serving;
-    let mut scaled = BTreeMap::new();
+    let mut targets = BTreeMap::new();
     for deployment in state.deployments().values() {
         let releases = deployment.releases.iter();
-        for (version, release) in releases.filter(|(_, release)| release.phase.wants_replicas()) {
+        for (version, release) in releases.filter(|(_, release)| release.phase.needs_replicas()) {
             let ready: Vec<_> = release
                 .runs
                 .iter()
-                .filter(|run| state.is_ready(**run))
+                .filter(|run| state.is_replica_ready(**run))
                 .filter_map(|run| state.runs().get(run)?.last_attempt())
                 .collect();
             let devices = ready.iter().flat_map(|attempt| &attempt.members);
-            let devices = devices.flat_map(|member| {
-                let devices = member.devices.iter();
-                devices.map(|grant| (member.node.clone(), grant.device.clone()))
+            let devices = devices.flat_map(|rank| {
+                let devices = rank.devices.iter();
+                devices.map(|grant| (rank.node.clone(), grant.device.clone()))
             });
-            let least = release.least_replicas;
+            let min = release.least_replicas;
             // Where replicas share the CPU of a small machine, more of them answer no sooner.
-            let grows = policy.busy_percent > 0 && release.spec.cpu_milli.is_some();
-            let sleeps = release.may_sleep() && policy.staging_sleeps_after_ms > 0;
-            let release = Scaled {
+            let can_scale_up = policy.busy_percent > 0 && release.spec.cpu_milli.is_some();
+            let scales_to_zero = release.can_scale_to_zero() && policy.staging_sleeps_after_ms > 0;
+            let release = ScalingTarget {
                 replicas: release.replicas,
                 ready: u32::try_from(ready.len()).unwrap_or(u32::MAX),
                 devices: devices.collect(),
                 bounds: Bounds {
-                    least,
-                    most: if grows { policy.most_replicas } else { least },
+                    min,
+                    max: if can_scale_up {
+                        policy.most_replicas
+                    } else {
+                        min
+                    },
                     target_percent: policy.busy_percent,
-                    sleeps_after_us: sleeps.then(|| policy.staging_sleeps_after_ms * 1000),
+                    idle_timeout_us: scales_to_zero.then(|| policy.staging_sleeps_after_ms * 1000),
                 },
             };
-            scaled.insert((deployment.model.clone(), *version), release);
+            targets.insert((deployment.model.clone(), *version), release);
         }
     }
-    scaled
+    targets
 }

@@ -10,28 +10,28 @@ use platform_spec::{ModelName, RunId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// What a run has recorded comes within a second or two of its end.
-const KNOWN_WITHIN: Duration = Duration::from_secs(10);
+const METRIC_TIMEOUT: Duration = Duration::from_secs(10);
 /// As `server/check.py` of the SDK names it.
-const MEMORY: &str = "memory_mib";
+const MEMORY_METRIC: &str = "memory_mib";
 
 pub async fn run(leader: &Leader) {
-    let mut since: BTreeMap<RunId, Instant> = BTreeMap::new();
-    let mut ticks = every(LOOK_EVERY);
+    let mut waiting_since: BTreeMap<RunId, Instant> = BTreeMap::new();
+    let mut ticks = every(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         let unmeasured: Vec<(ModelName, u64, RunId)> = leader.read(|state| {
-            let unmeasured = state.unmeasured();
+            let unmeasured = state.releases_awaiting_measurement();
             unmeasured
                 .map(|(model, version, run)| (model.clone(), version, run))
                 .collect()
         });
-        since.retain(|run, _| unmeasured.iter().any(|(_, _, other)| other == run));
+        waiting_since.retain(|run, _| unmeasured.iter().any(|(_, _, other)| other == run));
         for (model, version, run) in unmeasured {
-            let began = *since.entry(run).or_insert_with(Instant::now);
+            let started = *waiting_since.entry(run).or_insert_with(Instant::now);
             let measured = measured_mib(&leader.tracking, run).await;
-            if measured.is_none() && began.elapsed() < KNOWN_WITHIN {
+            if measured.is_none() && started.elapsed() < METRIC_TIMEOUT {
                 continue;
             }
             let command = Command::NoteMemory(commands::NoteMemory {
@@ -47,8 +47,8 @@ pub async fn run(leader: &Leader) {
 async fn measured_mib(tracking: &Tracking, run: RunId) -> Option<u64> {
     let name = run.to_string();
     let read = tracking.latest(&name);
-    let (metrics, _) = tokio::time::timeout(LOOK_EVERY, read).await.ok()?.ok()?;
-    let value = metrics.get(MEMORY)?.point.value;
+    let (metrics, _) = tokio::time::timeout(POLL_INTERVAL, read).await.ok()?.ok()?;
+    let value = metrics.get(MEMORY_METRIC)?.point.value;
     // What is no number becomes 0: not measured.
     Some(value.ceil() as u64)
 }

@@ -7,81 +7,82 @@ use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::ReleasePhase;
 use coordinator_core::state::State;
-use coordinator_scheduler::monitors::canary::{Answered, judge, judge_by_time};
+use coordinator_scheduler::monitors::canary::{RequestStats, evaluate, evaluate_timeout};
 use platform_spec::ModelName;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Gateways tell every second.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A release with a part of the traffic, and whom it is compared with.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Trial {
+struct CanaryStep {
     model: ModelName,
     version: u64,
-    rival: u64,
+    baseline: u64,
     canary_percent: u32,
     since_us: u64,
 }
 
 pub async fn run(leader: &Leader) {
-    let mut begun: BTreeMap<Trial, (Instant, Answered, Answered)> = BTreeMap::new();
-    let mut ticks = every(LOOK_EVERY);
+    let mut start_totals: BTreeMap<CanaryStep, (Instant, RequestStats, RequestStats)> =
+        BTreeMap::new();
+    let mut ticks = every(POLL_INTERVAL);
     loop {
         ticks.tick().await;
-        let trials = leader.read(trials);
-        begun.retain(|trial, _| trials.contains(trial));
-        for trial in trials {
-            let seen = (
-                leader.traffic.answered(&trial.model, trial.version),
-                leader.traffic.answered(&trial.model, trial.rival),
+        let steps = leader.read(canary_steps);
+        start_totals.retain(|step, _| steps.contains(step));
+        for step in steps {
+            let totals = (
+                leader.traffic.totals(&step.model, step.version),
+                leader.traffic.totals(&step.model, step.baseline),
             );
-            let Some((began, canary, rival)) = begun.get(&trial) else {
-                begun.insert(trial, (Instant::now(), seen.0, seen.1));
+            let Some((started, canary, baseline)) = start_totals.get(&step) else {
+                start_totals.insert(step, (Instant::now(), totals.0, totals.1));
                 continue;
             };
-            let (canary, rival) = (seen.0.since(canary), seen.1.since(rival));
-            let judged = judge(&canary, &rival).or_else(|| {
-                judge_by_time(
+            let (canary, baseline) = (totals.0.since(canary), totals.1.since(baseline));
+            let verdict = evaluate(&canary, &baseline).or_else(|| {
+                evaluate_timeout(
                     &canary,
-                    &rival,
-                    began.elapsed().as_secs(),
-                    !leader.traffic.is_cut_off(),
+                    &baseline,
+                    started.elapsed().as_secs(),
+                    !leader.traffic.all_gateways_timed_out(),
                 )
             });
-            let Some(judged) = judged else {
+            let Some(verdict) = verdict else {
                 continue;
             };
             let command = Command::JudgeCanary(commands::JudgeCanary {
-                model: trial.model.clone(),
-                version: trial.version,
-                canary_percent: trial.canary_percent,
-                is_good: judged.is_good,
-                seen: judged.seen,
+                model: step.model.clone(),
+                version: step.version,
+                canary_percent: step.canary_percent,
+                is_good: verdict.passed,
+                seen: verdict.evidence,
             });
             leader.propose(command).await;
         }
     }
 }
 
-fn trials(state: &State) -> Vec<Trial> {
-    let mut trials = Vec::new();
+fn canary_steps(state: &State) -> Vec<CanaryStep> {
+    let mut steps = Vec::new();
     for deployment in state.deployments().values() {
         for (version, release) in &deployment.releases {
-            if let Some(rival) = deployment.production
+            if let Some(baseline) = deployment.production
                 && release.phase == ReleasePhase::Promoting
                 && !release.is_paused
             {
-                trials.push(Trial {
+                steps.push(CanaryStep {
                     model: deployment.model.clone(),
                     version: *version,
-                    rival,
+                    baseline,
                     canary_percent: release.canary_percent,
                     since_us: release.since_us(),
                 });
             }
         }
     }
-    trials
+    steps
 }

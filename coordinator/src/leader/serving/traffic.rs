@@ -3,7 +3,7 @@
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
-use coordinator_scheduler::monitors::canary::Answered;
+use coordinator_scheduler::monitors::canary::RequestStats;
 use platform_spec::{ModelName, TrafficRow};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 
 pub async fn run(leader: &Leader) {
-    let mut before: BTreeMap<(ModelName, u64), Answered> = BTreeMap::new();
+    let mut previous: BTreeMap<(ModelName, u64), RequestStats> = BTreeMap::new();
     let mut from_us = coordinator_driver::now_us();
     let mut minutes = every(MINUTE);
     minutes.reset();
@@ -28,21 +28,21 @@ pub async fn run(leader: &Leader) {
         });
         let mut rows = Vec::new();
         for (model, version) in served {
-            let answered = leader.traffic.answered(&model, version);
-            let earlier = before
-                .insert((model.clone(), version), answered.clone())
+            let totals = leader.traffic.totals(&model, version);
+            let earlier = previous
+                .insert((model.clone(), version), totals.clone())
                 .unwrap_or_default();
-            let lately = answered.since(&earlier);
-            if lately.requests > 0 {
+            let delta = totals.since(&earlier);
+            if delta.requests > 0 {
                 rows.push(TrafficRow {
                     model,
                     version,
                     from_us,
                     until_us,
-                    requests: lately.requests,
-                    errors: lately.errors,
-                    p50_us: (lately.percentile_ms(500) * 1000.0) as u64,
-                    p99_us: (lately.percentile_ms(990) * 1000.0) as u64,
+                    requests: delta.requests,
+                    errors: delta.errors,
+                    p50_us: (delta.percentile_ms(500) * 1000.0) as u64,
+                    p99_us: (delta.percentile_ms(990) * 1000.0) as u64,
                 });
             }
         }
@@ -51,6 +51,6 @@ pub async fn run(leader: &Leader) {
             continue;
         }
         let command = Command::KeepTraffic(commands::KeepTraffic { rows });
-        leader.propose_patiently(command).await;
+        leader.propose_batched(command).await;
     }
 }

@@ -28,7 +28,7 @@ async fn actions(platform: &Platform, caller: &Caller) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn every_route_is_authorized_and_audited_as_the_table_says() {
+async fn routes_are_authorized_and_audited_per_table() {
     let platform = Platform::start().await;
     let owner = platform.owner_in_nlp().await;
     let colleague = platform.caller("colleague", "bob", "nlp", Member).await;
@@ -44,7 +44,7 @@ async fn every_route_is_authorized_and_audited_as_the_table_says() {
         let fixture = Fixture::new(&platform, &owner, serial).await;
         let mut expected = actions(&platform, caller).await;
         for row in rows() {
-            let may = match caller.name {
+            let is_allowed = match caller.name {
                 "colleague" => row.colleague,
                 "viewer" => row.viewer,
                 "outsider" => row.outsider,
@@ -53,7 +53,7 @@ async fn every_route_is_authorized_and_audited_as_the_table_says() {
             let (status, text) = fixture.send(caller, row.route, row.body).await;
             let context = format!("{}: {}: {text}", caller.name, row.route);
             let is_outsider = caller.name == "outsider";
-            if !may {
+            if !is_allowed {
                 assert_eq!(status, if is_outsider { 404 } else { 403 }, "{context}");
                 continue;
             }
@@ -77,7 +77,7 @@ async fn every_route_is_authorized_and_audited_as_the_table_says() {
 }
 
 #[tokio::test]
-async fn owning_a_container_gives_no_right_to_a_colleagues_work() {
+async fn owner_of_parent_resource_cannot_change_colleagues_work() {
     let platform = Platform::start().await;
     let ada = platform.owner_in_nlp().await;
     let bob = platform.caller("colleague", "bob", "nlp", Member).await;
@@ -119,15 +119,15 @@ async fn owning_a_container_gives_no_right_to_a_colleagues_work() {
 }
 
 #[tokio::test]
-async fn both_apis_protect_the_same_things() {
+async fn mlflow_and_native_apis_enforce_same_permissions() {
     let platform = Platform::start().await;
     let ada = platform.owner_in_nlp().await;
     let bob = platform.caller("colleague", "bob", "nlp", Member).await;
-    let things = platform.fill(&ada).await;
+    let resources = platform.create_resources(&ada).await;
     let fixture = Fixture::new(&platform, &ada, 0).await;
     let journal = |run: &str| format!("POST /v1/tracking/{run}/journal?writer=w-0000000000000002");
     let file = |path: &str| {
-        let record = json!({"s": 1, "k": "artifact", "path": path, "sha256": things["sha256"], "size_bytes": PRIVATE.len()});
+        let record = json!({"s": 1, "k": "artifact", "path": path, "sha256": resources["sha256"], "size_bytes": PRIVATE.len()});
         format!("{record}\n")
     };
     fixture
@@ -141,7 +141,7 @@ async fn both_apis_protect_the_same_things() {
         "artifact.replace"
     );
 
-    let (run, log) = (&things["run"], "logs/attempt-1-member-0.log");
+    let (run, log) = (&resources["run"], "logs/attempt-1-member-0.log");
     let response = fixture.expect(200, &ada, &journal(run), &file(log)).await;
     assert!(
         response["results"][0]["error"]

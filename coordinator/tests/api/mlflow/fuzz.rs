@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 const NANOSECONDS: i64 = 1_800_000_000_000_000_000;
 /// One in so many combinations of a field and a value is sent.
-const SAMPLE: u8 = 16;
+const SAMPLE_ONE_IN: u8 = 16;
 
-fn numbers() -> Vec<Value> {
+fn boundary_numbers() -> Vec<Value> {
     let limits = json!([
         NANOSECONDS,
         i64::MAX / 1000,
@@ -24,7 +24,7 @@ fn numbers() -> Vec<Value> {
     limits.as_array().unwrap().clone()
 }
 
-fn others() -> Vec<Value> {
+fn edge_case_values() -> Vec<Value> {
     // PostgreSQL compresses a text before it checks that it fits an index.
     let long: String = (0..100).map(|at| blake3::hash(&[at]).to_string()).collect();
     let nested = (0..125).fold(json!(1), |inner, _| json!([inner]));
@@ -81,7 +81,10 @@ fn variants(route: &str, body: &str, values: &[Value]) -> Vec<(String, String)> 
         let is_number = valid.pointer(&field).unwrap().is_number() || field == "/page_token";
         for (at, value) in values.iter().enumerate() {
             let draw = blake3::hash(format!("{route}{field}{at}").as_bytes()).as_bytes()[0];
-            if sends_all || draw.is_multiple_of(SAMPLE) || is_number && numbers().contains(value) {
+            if sends_all
+                || draw.is_multiple_of(SAMPLE_ONE_IN)
+                || is_number && boundary_numbers().contains(value)
+            {
                 let mut changed = valid.clone();
                 *changed.pointer_mut(&field).unwrap() = value.clone();
                 requests.push((route.to_owned(), changed.to_string()));
@@ -103,7 +106,7 @@ fn variants(route: &str, body: &str, values: &[Value]) -> Vec<(String, String)> 
     requests
 }
 
-async fn survives(database: Option<Database>) {
+async fn assert_no_server_errors(database: Option<Database>) {
     let platform = Platform::start_in(tempfile::tempdir().unwrap(), database).await;
     let owner = platform.owner_in_nlp().await;
     let fixture = Fixture::new(&platform, &owner, 0).await;
@@ -111,7 +114,7 @@ async fn survives(database: Option<Database>) {
     let rejected = fixture.expect(400, &owner, "POST runs/create", &time).await;
     assert!(rejected["message"].to_string().contains("milliseconds"));
 
-    let values = [numbers(), others()].concat();
+    let values = [boundary_numbers(), edge_case_values()].concat();
     let mut failures = Vec::new();
     for row in rows() {
         for (route, body) in variants(row.route, &fixture.expand(row.body), &values) {
@@ -136,12 +139,12 @@ async fn survives(database: Option<Database>) {
 
 #[tokio::test]
 async fn no_input_causes_a_server_error_on_sqlite() {
-    survives(None).await;
+    assert_no_server_errors(None).await;
 }
 
 #[tokio::test]
 async fn no_input_causes_a_server_error_on_postgres() {
     if let Some(server) = Postgres::shared() {
-        survives(Some(Database::postgres(&server.database()).unwrap())).await;
+        assert_no_server_errors(Some(Database::postgres(&server.database()).unwrap())).await;
     }
 }

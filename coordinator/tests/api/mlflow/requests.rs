@@ -6,12 +6,18 @@ use serde_json::{Value, json};
 
 const API: &str = "/api/2.0/mlflow";
 
-async fn ask(platform: &Platform, caller: &Caller, method: &str, path: &str, body: Value) -> Value {
+async fn call(
+    platform: &Platform,
+    caller: &Caller,
+    method: &str,
+    path: &str,
+    body: Value,
+) -> Value {
     let path = format!("{API}/{path}");
     platform.json(method, &path, &caller.secret, &body).await
 }
 
-async fn refused(
+async fn call_expecting_error(
     platform: &Platform,
     caller: &Caller,
     method: &str,
@@ -32,22 +38,22 @@ async fn refused(
 }
 
 /// Two members of one tenant, and one of another.
-async fn people(platform: &Platform) -> (Caller, Caller, Caller) {
+async fn create_users(platform: &Platform) -> (Caller, Caller, Caller) {
     let owner = platform.owner_in_nlp().await;
     let colleague = platform.caller("colleague", "bob", "nlp", Member).await;
-    let stranger = platform.caller("stranger", "eve", "vision", Member).await;
-    (owner, colleague, stranger)
+    let outsider = platform.caller("stranger", "eve", "vision", Member).await;
+    (owner, colleague, outsider)
 }
 
 #[tokio::test]
-async fn runs_of_an_experiment_are_seen_by_the_tenant_and_changed_by_who_began_them() {
+async fn runs_are_readable_by_tenant_and_writable_by_creator() {
     let platform = Platform::start().await;
-    let (owner, colleague, stranger) = people(&platform).await;
+    let (owner, colleague, outsider) = create_users(&platform).await;
     let new = json!({"name": "churn", "new_field_of_2030": 1});
-    let experiment = ask(&platform, &owner, "POST", "experiments/create", new).await;
+    let experiment = call(&platform, &owner, "POST", "experiments/create", new).await;
     let id = &experiment["experiment_id"];
     let new = json!({"experiment_id": id, "run_name": "first", "start_time": "1700000000123"});
-    let run = ask(&platform, &owner, "POST", "runs/create", new).await;
+    let run = call(&platform, &owner, "POST", "runs/create", new).await;
     let info = &run["run"]["info"];
     assert_eq!(
         (&info["start_time"], &info["status"]),
@@ -60,14 +66,14 @@ async fn runs_of_an_experiment_are_seen_by_the_tenant_and_changed_by_who_began_t
         "params": [{"key": "lr", "value": "0.1"}],
         "tags": [{"key": "mlflow.user", "value": "ada"}],
     });
-    ask(&platform, &owner, "POST", "runs/log-batch", batch.clone()).await;
+    call(&platform, &owner, "POST", "runs/log-batch", batch.clone()).await;
 
     let search = json!({"experiment_ids": [id], "filter": "params.lr = '0.1'"});
-    let found = ask(&platform, &colleague, "POST", "runs/search", search.clone()).await;
+    let found = call(&platform, &colleague, "POST", "runs/search", search.clone()).await;
     let data = &found["runs"][0]["data"];
     assert_eq!(data["metrics"][0]["value"], "NaN");
     assert_eq!(data["params"], json!([{"key": "lr", "value": "0.1"}]));
-    let denied = refused(
+    let denied = call_expecting_error(
         &platform,
         &colleague,
         "POST",
@@ -77,15 +83,15 @@ async fn runs_of_an_experiment_are_seen_by_the_tenant_and_changed_by_who_began_t
     .await;
     assert_eq!(denied, (403, "PERMISSION_DENIED".to_owned()));
     assert_eq!(
-        ask(&platform, &stranger, "POST", "runs/search", search).await,
+        call(&platform, &outsider, "POST", "runs/search", search).await,
         json!({})
     );
-    let denied = refused(&platform, &stranger, "POST", "runs/log-batch", batch).await;
+    let denied = call_expecting_error(&platform, &outsider, "POST", "runs/log-batch", batch).await;
     assert_eq!(denied, (404, "RESOURCE_DOES_NOT_EXIST".to_owned()));
     // The names of another tenant's experiments are free.
-    ask(
+    call(
         &platform,
-        &stranger,
+        &outsider,
         "POST",
         "experiments/create",
         json!({"name": "churn"}),
@@ -102,14 +108,14 @@ async fn runs_of_an_experiment_are_seen_by_the_tenant_and_changed_by_who_began_t
 }
 
 #[tokio::test]
-async fn the_script_of_a_run_logs_to_that_run() {
+async fn run_token_logs_to_its_own_run() {
     let platform = Platform::start().await;
     let owner = platform.owner_in_nlp().await;
     let (run, epoch) = platform.place(&owner).await;
     let secret = platform.run_token(run, epoch);
     let script = Caller { secret, ..owner };
     let begin = async || {
-        let created = ask(
+        let created = call(
             &platform,
             &script,
             "POST",
@@ -128,10 +134,10 @@ async fn the_script_of_a_run_logs_to_that_run() {
 }
 
 #[tokio::test]
-async fn files_of_a_run_are_its_artifacts_and_become_a_model() {
+async fn uploaded_artifacts_can_be_registered_as_model() {
     let platform = Platform::start().await;
-    let (owner, _, stranger) = people(&platform).await;
-    let run = ask(&platform, &owner, "POST", "runs/create", json!({})).await;
+    let (owner, _, outsider) = create_users(&platform).await;
+    let run = call(&platform, &owner, "POST", "runs/create", json!({})).await;
     let info = &run["run"]["info"];
     let folder = info["artifact_uri"]
         .as_str()
@@ -154,9 +160,9 @@ async fn files_of_a_run_are_its_artifacts_and_become_a_model() {
             .await
     };
     assert_eq!(read(&owner).await, (200, model.to_owned()));
-    assert_eq!(read(&stranger).await.0, 404);
+    assert_eq!(read(&outsider).await.0, 404);
 
-    ask(
+    call(
         &platform,
         &owner,
         "POST",
@@ -166,21 +172,21 @@ async fn files_of_a_run_are_its_artifacts_and_become_a_model() {
     .await;
     let source = format!("{}/model", info["artifact_uri"].as_str().unwrap());
     let new = json!({"name": "churn", "source": source, "run_id": info["run_id"]});
-    let version = ask(&platform, &owner, "POST", "model-versions/create", new).await;
+    let version = call(&platform, &owner, "POST", "model-versions/create", new).await;
     assert_eq!(version["model_version"]["version"], "1");
-    let known = platform
+    let registered = platform
         .json("GET", "/v1/models/churn", &owner.secret, &Value::Null)
         .await;
-    let known = &known["versions"][0];
+    let registered = &registered["versions"][0];
     assert_eq!(
-        (&known["framework"], &known["run"]),
+        (&registered["framework"], &registered["run"]),
         (&json!("mlflow"), &info["run_id"])
     );
     assert_eq!(
-        known["manifest"]["requirements"],
+        registered["manifest"]["requirements"],
         json!(["scikit-learn==1.6.0"])
     );
-    let files = known["files"]
+    let files = registered["files"]
         .as_array()
         .unwrap()
         .iter()
@@ -190,9 +196,9 @@ async fn files_of_a_run_are_its_artifacts_and_become_a_model() {
         ["MLmodel", "requirements.txt", "manifest.json"]
     );
     let taken = json!({"name": "churn"});
-    let taken = refused(
+    let taken = call_expecting_error(
         &platform,
-        &stranger,
+        &outsider,
         "POST",
         "registered-models/create",
         taken,
@@ -202,12 +208,12 @@ async fn files_of_a_run_are_its_artifacts_and_become_a_model() {
 }
 
 #[tokio::test]
-async fn who_has_no_right_to_write_writes_nothing() {
+async fn viewer_cannot_write() {
     let platform = Platform::start().await;
     let owner = platform.owner_in_nlp().await;
     let viewer = platform.caller("viewer", "vic", "nlp", Viewer).await;
     let trace = json!({"trace": {"trace_info": {"trace_id": "tr-7"}}});
-    ask(&platform, &owner, "POST", "traces", trace).await;
+    call(&platform, &owner, "POST", "traces", trace).await;
     let spans = "/api/2.0/mlflow-artifacts/artifacts/0/traces/tr-7/artifacts/traces.json";
     for (caller, expected) in [(&viewer, 403), (&owner, 200)] {
         let put = platform.send("PUT", spans, &caller.secret, "{}".into());
@@ -223,9 +229,10 @@ async fn who_has_no_right_to_write_writes_nothing() {
             json!({"trace": {"trace_info": {"trace_id": "tr-1"}}}),
         ),
     ] {
-        let denied = refused(&platform, &viewer, "POST", path, body).await;
+        let denied = call_expecting_error(&platform, &viewer, "POST", path, body).await;
         assert_eq!(denied, (403, "PERMISSION_DENIED".to_owned()), "{path}");
     }
-    let unknown = refused(&platform, &viewer, "GET", "no/such/endpoint", json!({})).await;
+    let unknown =
+        call_expecting_error(&platform, &viewer, "GET", "no/such/endpoint", json!({})).await;
     assert_eq!(unknown, (404, "ENDPOINT_NOT_FOUND".to_owned()));
 }

@@ -111,33 +111,33 @@ impl<'a> Fixture<'a> {
     }
 
     pub async fn expect(&self, status: u16, caller: &Caller, route: &str, body: &str) -> Value {
-        let (given, text) = self.send(caller, route, body).await;
-        assert_eq!(given, status, "{}: {route} {body}: {text}", caller.name);
+        let (actual, text) = self.send(caller, route, body).await;
+        assert_eq!(actual, status, "{}: {route} {body}: {text}", caller.name);
         serde_json::from_str(&text).unwrap_or_default()
     }
 }
 
 #[test]
-fn the_table_has_every_mlflow_route() {
+fn table_covers_every_mlflow_route() {
     for (prefix, routes) in [
         ("mlflow", tracking_routes()),
         ("mlflow-artifacts", artifact_routes()),
     ] {
         for (method, pattern, _) in routes {
             let pattern = format!("/api/2.0/{prefix}{pattern}");
-            let wanted: Vec<&str> = pattern.split('/').collect();
+            let expected: Vec<&str> = pattern.split('/').collect();
             let max_parts = if pattern.contains('*') {
-                wanted.len()
+                expected.len()
             } else {
                 usize::MAX
             };
             let covers = |row: &Row| {
-                let (given, path) = split(row.route);
+                let (actual, path) = split(row.route);
                 let parts: Vec<&str> = path.splitn(max_parts, '/').collect();
-                let mut pairs = wanted.iter().zip(&parts);
-                given == method
-                    && parts.len() == wanted.len()
-                    && pairs.all(|(wanted, part)| wanted == part || wanted.starts_with('{'))
+                let mut pairs = expected.iter().zip(&parts);
+                actual == method
+                    && parts.len() == expected.len()
+                    && pairs.all(|(expected, part)| expected == part || expected.starts_with('{'))
             };
             assert!(
                 rows().iter().any(covers),

@@ -12,7 +12,7 @@ use sqlx::AssertSqlSafe;
 
 /// Entries that one statement stores, the most first: there is one for each command, and the way of a statement to
 /// the database and back takes longer than what it does there. The last must be one.
-const ENTRIES_AT_ONCE: [usize; 3] = [64, 8, 1];
+const BATCH_SIZES: [usize; 3] = [64, 8, 1];
 
 /// Which entries of the audit are meant: those that are as all says that is given.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,15 +35,15 @@ pub struct AuditFilter {
 
 impl AuditFilter {
     /// Whether an entry is meant.
-    pub fn lets_through(&self, entry: &AuditEntry) -> bool {
-        let is = |wanted: &Option<String>, found: &str| {
-            wanted.as_deref().is_none_or(|wanted| wanted == found)
+    pub fn matches(&self, entry: &AuditEntry) -> bool {
+        let field_matches = |filter: &Option<String>, value: &str| {
+            filter.as_deref().is_none_or(|filter| filter == value)
         };
         self.after.is_none_or(|after| entry.sequence > after)
             && self.before.is_none_or(|before| entry.sequence < before)
             && (self.actors.is_empty() || self.actors.contains(&entry.actor))
-            && is(&self.action, &entry.action)
-            && is(&self.subject, &entry.subject)
+            && field_matches(&self.action, &entry.action)
+            && field_matches(&self.subject, &entry.subject)
             && self.since_us.is_none_or(|since_us| entry.at_us >= since_us)
             && self.until_us.is_none_or(|until_us| entry.at_us < until_us)
     }
@@ -60,11 +60,11 @@ impl AuditFilter {
         let after = self.after.filter(|after| *after > 0);
         let actors = self.actors.iter().map(Value::from).collect::<Vec<_>>();
         // The index has the entries of one actor in order; those of several are sorted for each answer.
-        let is_actor = match actors.len() {
+        let actor_sql = match actors.len() {
             1 => "actor = ?".to_owned(),
-            some => format!("actor IN ({})", vec!["?"; some].join(", ")),
+            count => format!("actor IN ({})", vec!["?"; count].join(", ")),
         };
-        let of_actors = (!actors.is_empty()).then_some((is_actor, actors));
+        let by_actor = (!actors.is_empty()).then_some((actor_sql, actors));
         let others = [
             ("entry_sequence > ?", number(after)),
             ("entry_sequence < ?", number(self.before)),
@@ -86,7 +86,7 @@ impl AuditFilter {
         let others = others
             .into_iter()
             .filter_map(|(condition, value)| Some((condition.to_owned(), vec![value?])));
-        of_actors.into_iter().chain(others).collect()
+        by_actor.into_iter().chain(others).collect()
     }
 }
 
@@ -95,11 +95,11 @@ pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
     mut entries: &[(&OutboxRecord, &AuditEntry)],
 ) -> Result<(), sqlx::Error> {
-    for at_once in ENTRIES_AT_ONCE {
-        while let Some((now, later)) = entries.split_at_checked(at_once) {
-            let sql = insert(transaction, at_once);
+    for batch_size in BATCH_SIZES {
+        while let Some((batch, rest)) = entries.split_at_checked(batch_size) {
+            let sql = insert_sql(transaction, batch_size);
             let mut statement = transaction.query(AssertSqlSafe(sql));
-            for (record, entry) in now {
+            for (record, entry) in batch {
                 statement = statement
                     .bind(column(record.sequence))
                     .bind(column(entry.sequence))
@@ -112,13 +112,13 @@ pub(crate) async fn store(
                     .bind(&entry.hash);
             }
             statement.execute().await?;
-            entries = later;
+            entries = rest;
         }
     }
     Ok(())
 }
 
-fn insert(transaction: &Transaction<'_>, count: usize) -> String {
+fn insert_sql(transaction: &Transaction<'_>, count: usize) -> String {
     const COLUMNS: usize = 9;
     format!(
         "INSERT INTO audit (sequence, entry_sequence, at_us, actor, action, subject, detail, \

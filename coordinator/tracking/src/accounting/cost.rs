@@ -118,7 +118,7 @@ pub struct CostReport {
     groups: BTreeMap<String, Group>,
     /// By device model and the price charged.
     rates: BTreeMap<(String, u64), Group>,
-    whole: Group,
+    overall: Group,
 }
 
 impl CostReport {
@@ -132,7 +132,7 @@ impl CostReport {
             simulated: false,
             groups: BTreeMap::new(),
             rates: BTreeMap::new(),
-            whole: Group::default(),
+            overall: Group::default(),
         }
     }
 
@@ -164,7 +164,7 @@ impl CostReport {
             }
             at_us = end_us;
         }
-        self.whole.add(row, since_us, until_us);
+        self.overall.add(row, since_us, until_us);
         if let Some(model) = &clipped.device_model {
             self.rates
                 .entry((model.clone(), clipped.price_per_gpu_hour_micro))
@@ -214,6 +214,6 @@ impl CostReport {
 
     /// All groups together; a run in several groups counts once.
     pub fn total(&self) -> CostTotal {
-        self.whole.total("")
+        self.overall.total("")
     }
 }

@@ -7,11 +7,11 @@ use platform_spec::{Decision, OutboxRecord, RunId, TenantName, Verdict};
 
 /// How long a decision is kept: the period of a bill, within which people ask why. At a grant each
 /// second, some ten million rows of half a kilobyte at most.
-const KEPT_US: u64 = 31 * 24 * 3_600 * 1_000_000;
+const RETENTION_US: u64 = 31 * 24 * 3_600 * 1_000_000;
 
 /// A decision and the name that it is asked for by.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeptDecision {
+pub struct StoredDecision {
     /// Its outbox record.
     pub sequence: u64,
     /// When it was recorded.
@@ -27,8 +27,11 @@ pub(crate) async fn store(
 ) -> Result<(), sqlx::Error> {
     let body =
         serde_json::to_string(decision).map_err(|error| sqlx::Error::Encode(error.into()))?;
-    let claimant = match &decision.verdict {
-        Verdict::Preempted { claimant, .. } => Some(claimant.0 as i64),
+    let preemptor = match &decision.verdict {
+        Verdict::Preempted {
+            claimant: preemptor,
+            ..
+        } => Some(preemptor.0 as i64),
         Verdict::Granted { .. } | Verdict::Waits { .. } | Verdict::Refused { .. } => None,
     };
     transaction
@@ -39,7 +42,7 @@ pub(crate) async fn store(
         .bind(column(record.sequence))
         .bind(column(record.at_us))
         .bind(decision.run.map(|run| run.0 as i64))
-        .bind(claimant)
+        .bind(preemptor)
         .bind(decision.tenant.as_str())
         .bind(&body)
         .execute()
@@ -48,23 +51,23 @@ pub(crate) async fn store(
 }
 
 /// Forgets what is older than a month, as seen from `now_us`.
-pub(crate) async fn forget_old(
+pub(crate) async fn delete_expired(
     transaction: &mut Transaction<'_>,
     now_us: u64,
 ) -> Result<(), sqlx::Error> {
     transaction
         .query("DELETE FROM decision WHERE at_us < $1")
-        .bind(column(now_us.saturating_sub(KEPT_US)))
+        .bind(column(now_us.saturating_sub(RETENTION_US)))
         .execute()
         .await?;
     Ok(())
 }
 
 /// Sequence, time, body.
-type Kept = (i64, i64, String);
+type DecisionRow = (i64, i64, String);
 
-fn kept((sequence, at_us, body): &Kept) -> Result<KeptDecision, sqlx::Error> {
-    Ok(KeptDecision {
+fn decode((sequence, at_us, body): &DecisionRow) -> Result<StoredDecision, sqlx::Error> {
+    Ok(StoredDecision {
         sequence: *sequence as u64,
         at_us: *at_us as u64,
         decision: serde_json::from_str(body).map_err(|error| sqlx::Error::Decode(error.into()))?,
@@ -77,7 +80,7 @@ impl Tracking {
         &self,
         run: RunId,
         limit: u32,
-    ) -> Result<Vec<KeptDecision>, TrackingError> {
+    ) -> Result<Vec<StoredDecision>, TrackingError> {
         let rows = self
             .read()
             .await?
@@ -89,7 +92,7 @@ impl Tracking {
             .bind(i64::from(limit))
             .fetch_all()
             .await?;
-        in_order(&rows)
+        decode_reversed(&rows)
     }
 
     /// The newest decisions, of one tenant or of all, in order of time.
@@ -97,7 +100,7 @@ impl Tracking {
         &self,
         tenant: Option<&TenantName>,
         limit: u32,
-    ) -> Result<Vec<KeptDecision>, TrackingError> {
+    ) -> Result<Vec<StoredDecision>, TrackingError> {
         let rows = self
             .read()
             .await?
@@ -109,11 +112,11 @@ impl Tracking {
             .bind(i64::from(limit))
             .fetch_all()
             .await?;
-        in_order(&rows)
+        decode_reversed(&rows)
     }
 
     /// One decision.
-    pub async fn decision(&self, sequence: u64) -> Result<Option<KeptDecision>, TrackingError> {
+    pub async fn decision(&self, sequence: u64) -> Result<Option<StoredDecision>, TrackingError> {
         let row = self
             .read()
             .await?
@@ -121,12 +124,13 @@ impl Tracking {
             .bind(column(sequence))
             .fetch_optional()
             .await?;
-        Ok(row.as_ref().map(kept).transpose()?)
+        Ok(row.as_ref().map(decode).transpose()?)
     }
 }
 
 /// Rows newest first, told oldest first.
-fn in_order(rows: &[Kept]) -> Result<Vec<KeptDecision>, TrackingError> {
-    let decisions: Result<Vec<KeptDecision>, sqlx::Error> = rows.iter().rev().map(kept).collect();
+fn decode_reversed(rows: &[DecisionRow]) -> Result<Vec<StoredDecision>, TrackingError> {
+    let decisions: Result<Vec<StoredDecision>, sqlx::Error> =
+        rows.iter().rev().map(decode).collect();
     Ok(decisions?)
 }

@@ -25,8 +25,8 @@ pub(crate) async fn store(
     let watermark = watermark(transaction).await?;
     let mut before = watermark;
     let first = records.first();
-    let behind_gap = first.filter(|first| first.sequence > watermark + 1);
-    if let Some(first) = behind_gap {
+    let after_gap = first.filter(|first| first.sequence > watermark + 1);
+    if let Some(first) = after_gap {
         if watermark > 0 && transaction.is_shared() {
             return Ok(Err(TrackingError::Behind {
                 stored: watermark,
@@ -46,10 +46,10 @@ pub(crate) async fn store(
         }
         stored = stored.max(record.sequence);
     }
-    if let Some(sequence) = first_foreign(transaction, before, records).await? {
-        return Ok(Err(TrackingError::OtherHistory { sequence }));
+    if let Some(sequence) = first_conflict(transaction, before, records).await? {
+        return Ok(Err(TrackingError::Diverged { sequence }));
     }
-    if let Some(first) = behind_gap {
+    if let Some(first) = after_gap {
         let missing = (watermark + 1, before);
         tracing::warn!(
             first = missing.0,
@@ -59,7 +59,7 @@ pub(crate) async fn store(
         gaps::store(transaction, missing, first.at_us).await?;
     }
     let mut stored = before;
-    let (mut decided_us, mut asked_us, mut seen_us) = (None, None, None);
+    let (mut decision_us, mut traffic_us, mut off_platform_us) = (None, None, None);
     let mut audits = Vec::with_capacity(records.len());
     for record in records {
         if record.sequence <= stored {
@@ -70,28 +70,28 @@ pub(crate) async fn store(
             OutboxBody::Audit(entry) => audits.push((record, entry)),
             OutboxBody::Decision(decision) => {
                 decisions::store(transaction, record, decision).await?;
-                decided_us = Some(record.at_us);
+                decision_us = Some(record.at_us);
             }
             OutboxBody::Traffic(row) => {
                 traffic::store(transaction, record, row).await?;
-                asked_us = Some(record.at_us);
+                traffic_us = Some(record.at_us);
             }
             OutboxBody::OffPlatform(row) => {
                 off_platform::store(transaction, row).await?;
-                seen_us = Some(record.at_us);
+                off_platform_us = Some(record.at_us);
             }
         }
         stored = record.sequence;
     }
     audit::store(transaction, &audits).await?;
-    if let Some(now_us) = decided_us {
-        decisions::forget_old(transaction, now_us).await?;
+    if let Some(now_us) = decision_us {
+        decisions::delete_expired(transaction, now_us).await?;
     }
-    if let Some(now_us) = asked_us {
-        traffic::forget_old(transaction, now_us).await?;
+    if let Some(now_us) = traffic_us {
+        traffic::delete_expired(transaction, now_us).await?;
     }
-    if let Some(now_us) = seen_us {
-        off_platform::forget_old(transaction, now_us).await?;
+    if let Some(now_us) = off_platform_us {
+        off_platform::delete_expired(transaction, now_us).await?;
     }
     if stored > before {
         transaction
@@ -110,18 +110,18 @@ pub(crate) async fn store(
 /// beside a new one repeats what is there. A cluster that was restored from an older snapshot gives
 /// numbers again, and skipping those records would lose them. Two are the same when their times are: the
 /// log's time never stands still for long, and never goes back.
-async fn first_foreign(
+async fn first_conflict(
     transaction: &mut Transaction<'_>,
     watermark: u64,
     records: &[OutboxRecord],
 ) -> Result<Option<u64>, sqlx::Error> {
-    let known = records
+    let resent = records
         .iter()
         .take_while(|record| record.sequence <= watermark);
-    let (Some(first), Some(last)) = (known.clone().next(), known.clone().last()) else {
+    let (Some(first), Some(last)) = (resent.clone().next(), resent.clone().last()) else {
         return Ok(None);
     };
-    let booked: Vec<(i64, i64)> = transaction
+    let stored: Vec<(i64, i64)> = transaction
         .query(
             "SELECT sequence, at_us FROM ledger WHERE sequence BETWEEN $1 AND $2 UNION ALL \
              SELECT sequence, at_us FROM audit WHERE sequence BETWEEN $1 AND $2 UNION ALL \
@@ -131,14 +131,14 @@ async fn first_foreign(
         .bind(column(last.sequence))
         .fetch_all()
         .await?;
-    let booked: BTreeMap<i64, i64> = booked.into_iter().collect();
+    let stored: BTreeMap<i64, i64> = stored.into_iter().collect();
     // One that is missing is a decision, long forgotten.
-    Ok(known
+    Ok(resent
         .map(|record| (record.sequence, column(record.at_us)))
         .find(|&(sequence, at_us)| {
-            booked
+            stored
                 .get(&column(sequence))
-                .is_some_and(|&booked| booked != at_us)
+                .is_some_and(|&stored| stored != at_us)
         })
         .map(|(sequence, _)| sequence))
 }
@@ -210,12 +210,12 @@ fn ledger_row(row: LedgerColumns) -> Result<LedgerRow, sqlx::Error> {
     fn decode<E: Error + Send + Sync + 'static>(error: E) -> sqlx::Error {
         sqlx::Error::Decode(error.into())
     }
-    let small = |column: i64| u32::try_from(column).map_err(decode);
+    let to_u32 = |column: i64| u32::try_from(column).map_err(decode);
     Ok(LedgerRow {
         run: RunId(row.run as u64),
         run_name: row.run_name,
-        attempt: small(row.attempt)?,
-        member: small(row.member)?,
+        attempt: to_u32(row.attempt)?,
+        member: to_u32(row.member)?,
         tenant: TenantName::new(&row.tenant).map_err(decode)?,
         user: UserName::new(&row.user_name).map_err(decode)?,
         pool: PoolName::new(&row.pool).map_err(decode)?,
@@ -223,7 +223,7 @@ fn ledger_row(row: LedgerColumns) -> Result<LedgerRow, sqlx::Error> {
         device: row.device.map(|device| DeviceId(device.into())),
         device_model: row.device_model,
         simulated: row.simulated,
-        share_milli: small(row.share_milli)?,
+        share_milli: to_u32(row.share_milli)?,
         memory_mib: row.memory_mib as u64,
         tags: serde_json::from_str(&row.tags).map_err(decode)?,
         model: row.model,
@@ -271,8 +271,8 @@ impl Tracking {
         add: &mut (dyn FnMut(&LedgerRow) + Send),
     ) -> Result<u64, TrackingError> {
         // One alone, as most callers are, is found by the database.
-        let only = tenants.filter(|tenants| tenants.len() == 1);
-        let only = only.and_then(BTreeSet::first);
+        let sole_tenant = tenants.filter(|tenants| tenants.len() == 1);
+        let sole_tenant = sole_tenant.and_then(BTreeSet::first);
         // One moment for the watermark and the rows, else a row could be missed or counted twice.
         let mut snapshot = self.read().await?;
         let stored = watermark(&mut snapshot).await?.min(through);
@@ -284,7 +284,7 @@ impl Tracking {
             .bind(column(since_us))
             .bind(column(until_us))
             .bind(column(through))
-            .bind(only.map(TenantName::as_str))
+            .bind(sole_tenant.map(TenantName::as_str))
             .fetch();
         while let Some(row) = rows.try_next().await? {
             let row = ledger_row(row)?;

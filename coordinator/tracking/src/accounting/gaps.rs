@@ -13,7 +13,7 @@ use crate::store::Tracking;
 
 /// How much of the books is missing, and from when.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BooksGap {
+pub struct AccountingGap {
     /// Outbox records.
     pub records: u64,
     /// They were made after this moment.
@@ -63,21 +63,21 @@ async fn newest_us(transaction: &mut Transaction<'_>) -> Result<i64, sqlx::Error
 impl Tracking {
     /// What the books lack of what was recorded since `since_us`, as far as the state knows at `now_us`.
     /// `acknowledged` is the newest outbox record that the state has forgotten: some database had it.
-    pub async fn books_gap(
+    pub async fn accounting_gap(
         &self,
         since_us: u64,
         acknowledged: u64,
         now_us: u64,
-    ) -> Result<Option<BooksGap>, TrackingError> {
+    ) -> Result<Option<AccountingGap>, TrackingError> {
         let mut snapshot = self.read().await?;
-        let noted: Vec<GapColumns> = snapshot
+        let rows: Vec<GapColumns> = snapshot
             .query("SELECT * FROM books_gap WHERE until_us >= $1")
             .bind(column(since_us))
             .fetch_all()
             .await?;
-        let mut gaps: Vec<BooksGap> = noted
+        let mut gaps: Vec<AccountingGap> = rows
             .into_iter()
-            .map(|gap| BooksGap {
+            .map(|gap| AccountingGap {
                 records: (gap.last_sequence - gap.first_sequence + 1) as u64,
                 since_us: gap.since_us as u64,
                 until_us: gap.until_us as u64,
@@ -86,13 +86,13 @@ impl Tracking {
         // Noted with the next record, which may be long in coming.
         let stored = watermark(&mut snapshot).await?;
         if stored < acknowledged {
-            gaps.push(BooksGap {
+            gaps.push(AccountingGap {
                 records: acknowledged - stored,
                 since_us: newest_us(&mut snapshot).await? as u64,
                 until_us: now_us,
             });
         }
-        Ok(gaps.into_iter().reduce(|all, gap| BooksGap {
+        Ok(gaps.into_iter().reduce(|all, gap| AccountingGap {
             records: all.records + gap.records,
             since_us: all.since_us.min(gap.since_us),
             until_us: all.until_us.max(gap.until_us),

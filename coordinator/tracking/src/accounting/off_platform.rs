@@ -6,7 +6,7 @@ use crate::store::Tracking;
 use platform_spec::{OffPlatformRow, OffPlatformTotal};
 
 /// How long a row is kept.
-const KEPT_US: u64 = 2 * 366 * 24 * 3_600 * 1_000_000;
+const RETENTION_US: u64 = 2 * 366 * 24 * 3_600 * 1_000_000;
 
 /// Stores how far an agent has counted. What it counted before, it has counted again.
 pub(crate) async fn store(
@@ -31,13 +31,13 @@ pub(crate) async fn store(
 }
 
 /// Forgets what is older than two years, as seen from `now_us`.
-pub(crate) async fn forget_old(
+pub(crate) async fn delete_expired(
     transaction: &mut Transaction<'_>,
     now_us: u64,
 ) -> Result<(), sqlx::Error> {
     transaction
         .query("DELETE FROM off_platform WHERE hour_us < $1")
-        .bind(column(now_us.saturating_sub(KEPT_US)))
+        .bind(column(now_us.saturating_sub(RETENTION_US)))
         .execute()
         .await
 }

@@ -6,7 +6,7 @@ use crate::store::Tracking;
 use platform_spec::{ModelName, OutboxRecord, TrafficRow};
 
 /// How long a row is kept: a row a minute for each version, some 130,000 of each.
-const KEPT_US: u64 = 92 * 24 * 3_600 * 1_000_000;
+const RETENTION_US: u64 = 92 * 24 * 3_600 * 1_000_000;
 
 pub(crate) async fn store(
     transaction: &mut Transaction<'_>,
@@ -33,20 +33,20 @@ pub(crate) async fn store(
 }
 
 /// Forgets what is older than a quarter, as seen from `now_us`.
-pub(crate) async fn forget_old(
+pub(crate) async fn delete_expired(
     transaction: &mut Transaction<'_>,
     now_us: u64,
 ) -> Result<(), sqlx::Error> {
     transaction
         .query("DELETE FROM traffic WHERE until_us < $1")
-        .bind(column(now_us.saturating_sub(KEPT_US)))
+        .bind(column(now_us.saturating_sub(RETENTION_US)))
         .execute()
         .await?;
     Ok(())
 }
 
 /// Version, from, until, requests, errors, p50, p99.
-type Kept = (i64, i64, i64, i64, i64, i64, i64);
+type Row = (i64, i64, i64, i64, i64, i64, i64);
 
 impl Tracking {
     /// What a model was asked in the minutes that touch this time, in order; the oldest `limit`.
@@ -57,7 +57,7 @@ impl Tracking {
         until_us: u64,
         limit: u32,
     ) -> Result<Vec<TrafficRow>, TrackingError> {
-        let rows: Vec<Kept> = self
+        let rows: Vec<Row> = self
             .read()
             .await?
             .query(
@@ -72,7 +72,7 @@ impl Tracking {
             .await?;
         let number = |column: i64| u64::try_from(column).unwrap_or(0);
         let row =
-            |(version, from_us, until_us, requests, errors, p50_us, p99_us): Kept| TrafficRow {
+            |(version, from_us, until_us, requests, errors, p50_us, p99_us): Row| TrafficRow {
                 model: model.clone(),
                 version: number(version),
                 from_us: number(from_us),

@@ -117,7 +117,7 @@ fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
 
 /// What a put did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stored {
+pub struct PutOutcome {
     /// Size of the blob.
     pub size_bytes: u64,
     /// Whether it was there already.
@@ -130,7 +130,7 @@ pub struct BlobStore {
     store: Arc<dyn ObjectStore>,
     /// Shared by those who put a blob in its place; held alone by who sets a damaged one aside, so that it is
     /// not the whole one that has just been stored anew.
-    places: Arc<RwLock<()>>,
+    rename_lock: Arc<RwLock<()>>,
     folder: Arc<Path>,
     reserve: Option<Arc<DiskReserve>>,
 }
@@ -149,7 +149,7 @@ impl BlobStore {
                 .with_fsync(true);
             Ok(Self {
                 store: Arc::new(store),
-                places: Arc::default(),
+                rename_lock: Arc::default(),
                 folder: folder.into(),
                 reserve: None,
             })
@@ -201,25 +201,29 @@ impl BlobStore {
         sha256: &str,
         bytes: S,
         limit_bytes: u64,
-    ) -> Result<Stored, BlobError>
+    ) -> Result<PutOutcome, BlobError>
     where
         S: Stream<Item = Result<Bytes, E>>,
         E: std::fmt::Display,
     {
         // Whoever sends it deletes their own copy.
-        let existed = self.exists(sha256).await? && self.is_whole(sha256).await?;
+        let existed = self.exists(sha256).await? && self.is_intact(sha256).await?;
         let (_, size_bytes) = match existed {
             true => receive(bytes, Some(sha256), limit_bytes, None).await?,
             false => self.write(bytes, Some(sha256), limit_bytes).await?,
         };
-        Ok(Stored {
+        Ok(PutOutcome {
             size_bytes,
             existed,
         })
     }
 
     /// Stores the bytes of a stream whose sender does not know their SHA-256, and answers with it and their number.
-    pub async fn take<S, E>(&self, bytes: S, limit_bytes: u64) -> Result<(String, u64), BlobError>
+    pub async fn put_unhashed<S, E>(
+        &self,
+        bytes: S,
+        limit_bytes: u64,
+    ) -> Result<(String, u64), BlobError>
     where
         S: Stream<Item = Result<Bytes, E>>,
         E: std::fmt::Display,
@@ -248,7 +252,7 @@ impl BlobStore {
                 }
             };
         staged.finish().await?;
-        let _place = self.places.read().await;
+        let _guard = self.rename_lock.read().await;
         // The same bytes may be there already.
         let from = ObjectPath::from(format!("{INCOMING}/{}", staged.name()));
         self.store.rename(&from, &location(&sha256)?).await?;
@@ -263,30 +267,30 @@ impl BlobStore {
         let location = location(sha256)?;
         let found = self.store.get(&location).await;
         let is_missing = matches!(found, Err(object_store::Error::NotFound { .. }));
-        if is_missing && self.store.head(&aside(&location)).await.is_ok() {
+        if is_missing && self.store.head(&quarantine_path(&location)).await.is_ok() {
             return Err(damaged(sha256, &location));
         }
         let found = found?;
-        let mut left_bytes = found.meta.size;
+        let mut remaining = found.meta.size;
         let mut hasher = Sha256::new();
-        let file = found.meta.e_tag.clone();
-        if left_bytes == 0 {
-            self.check(sha256, &hasher, file.as_deref()).await?;
+        let etag = found.meta.e_tag.clone();
+        if remaining == 0 {
+            self.verify(sha256, &hasher, etag.as_deref()).await?;
         }
         let (store, sha256) = (self.clone(), sha256.to_owned());
-        let pieces = pieces_of(found);
-        Ok(pieces
-            .and_then(move |piece| {
-                hasher.update(&piece);
-                left_bytes = left_bytes.saturating_sub(piece.len() as u64);
+        let chunks = read_chunks(found);
+        Ok(chunks
+            .and_then(move |chunk| {
+                hasher.update(&chunk);
+                remaining = remaining.saturating_sub(chunk.len() as u64);
                 // Before the last piece is handed on: whoever has as many bytes as expected reads no further.
-                let whole = (left_bytes == 0).then(|| hasher.clone());
-                let (store, sha256, file) = (store.clone(), sha256.clone(), file.clone());
+                let digest = (remaining == 0).then(|| hasher.clone());
+                let (store, sha256, etag) = (store.clone(), sha256.clone(), etag.clone());
                 async move {
-                    if let Some(whole) = whole {
-                        store.check(&sha256, &whole, file.as_deref()).await?;
+                    if let Some(digest) = digest {
+                        store.verify(&sha256, &digest, etag.as_deref()).await?;
                     }
-                    Ok(piece)
+                    Ok(chunk)
                 }
             })
             .boxed())
@@ -294,32 +298,32 @@ impl BlobStore {
 
     /// Sets a blob aside that has other bytes than its name says. `file` tells the one that was read from others that
     /// have had its place.
-    async fn check(
+    async fn verify(
         &self,
         sha256: &str,
         found: &Sha256,
-        file: Option<&str>,
+        etag: Option<&str>,
     ) -> Result<(), BlobError> {
         let found = hex(&found.clone().finalize());
         if found == sha256 {
             return Ok(());
         }
         let location = location(sha256)?;
-        let _place = self.places.write().await;
-        let there = self.store.head(&location).await;
-        if there.is_ok_and(|there| there.e_tag.as_deref() == file) {
-            let aside = aside(&location);
-            tracing::error!(%aside, found, "a blob is damaged on the disk, and was set aside");
-            self.store.rename(&location, &aside).await?;
+        let _guard = self.rename_lock.write().await;
+        let current = self.store.head(&location).await;
+        if current.is_ok_and(|current| current.e_tag.as_deref() == etag) {
+            let quarantined = quarantine_path(&location);
+            tracing::error!(%quarantined, found, "a blob is damaged on the disk, and was set aside");
+            self.store.rename(&location, &quarantined).await?;
         }
         Err(damaged(sha256, &location))
     }
 
     /// Reads a blob that is there; one that is damaged is set aside.
-    async fn is_whole(&self, sha256: &str) -> Result<bool, BlobError> {
+    async fn is_intact(&self, sha256: &str) -> Result<bool, BlobError> {
         let reading = async {
-            let mut pieces = self.get(sha256).await?;
-            while pieces.try_next().await?.is_some() {}
+            let mut chunks = self.get(sha256).await?;
+            while chunks.try_next().await?.is_some() {}
             Ok(())
         };
         match reading.await {
@@ -345,7 +349,7 @@ impl BlobStore {
 }
 
 /// The content of an object. The library reads a local file in 8 KiB pieces, with a thread switch for each.
-fn pieces_of(found: GetResult) -> BoxStream<'static, Result<Bytes, BlobError>> {
+fn read_chunks(found: GetResult) -> BoxStream<'static, Result<Bytes, BlobError>> {
     let file = match found.payload {
         GetResultPayload::File(file, _) => file,
         GetResultPayload::Stream(stream) => return stream.map_err(BlobError::from).boxed(),
@@ -353,14 +357,14 @@ fn pieces_of(found: GetResult) -> BoxStream<'static, Result<Bytes, BlobError>> {
     let capacity = found.meta.size.min(READ_BYTES) as usize;
     let next = move |file: std::fs::File| async move {
         let read = move || {
-            let mut piece = Vec::with_capacity(capacity);
-            (&file).take(READ_BYTES).read_to_end(&mut piece)?;
-            io::Result::Ok((!piece.is_empty()).then(|| (piece.into(), file)))
+            let mut chunk = Vec::with_capacity(capacity);
+            (&file).take(READ_BYTES).read_to_end(&mut chunk)?;
+            io::Result::Ok((!chunk.is_empty()).then(|| (chunk.into(), file)))
         };
         tokio::task::spawn_blocking(read).await?
     };
-    let pieces = futures::stream::try_unfold(file, next);
-    pieces
+    let chunks = futures::stream::try_unfold(file, next);
+    chunks
         .map_err(|error: io::Error| BlobError::Unavailable(error.to_string()))
         .boxed()
 }
@@ -379,7 +383,7 @@ fn location(sha256: &str) -> Result<ObjectPath, BlobError> {
 }
 
 /// Where the bytes of a damaged blob are kept.
-fn aside(location: &ObjectPath) -> ObjectPath {
+fn quarantine_path(location: &ObjectPath) -> ObjectPath {
     ObjectPath::from(format!("{location}.damaged"))
 }
 
@@ -404,14 +408,14 @@ where
     let mut bytes = std::pin::pin!(bytes.map_err(|error| BlobError::Source(error.to_string())));
     let mut hasher = Sha256::new();
     let mut size_bytes = 0_u64;
-    while let Some(piece) = bytes.try_next().await? {
-        size_bytes += piece.len() as u64;
+    while let Some(chunk) = bytes.try_next().await? {
+        size_bytes += chunk.len() as u64;
         if size_bytes > limit_bytes {
             return Err(BlobError::TooLarge { limit_bytes });
         }
-        hasher.update(&piece);
+        hasher.update(&chunk);
         if let Some(staged) = &mut staged {
-            staged.append(piece).await?;
+            staged.append(chunk).await?;
         }
     }
     let found = hex(&hasher.finalize());
@@ -455,7 +459,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_told_from_other_failures_however_deep_it_hides() {
+    fn detects_disk_full_in_nested_error_sources() {
         let full = |kind| object_store::Error::Generic {
             store: "local",
             source: Box::new(object_store::Error::Generic {

@@ -60,10 +60,10 @@ impl StagedFile {
             .into_owned()
     }
 
-    pub(super) async fn append(&mut self, piece: Bytes) -> io::Result<()> {
-        self.buffered_bytes += piece.len();
-        self.unsynced_bytes += piece.len();
-        self.buffered.push(piece);
+    pub(super) async fn append(&mut self, chunk: Bytes) -> io::Result<()> {
+        self.buffered_bytes += chunk.len();
+        self.unsynced_bytes += chunk.len();
+        self.buffered.push(chunk);
         if self.buffered_bytes >= WRITE_BYTES {
             self.start_write().await?;
         }
@@ -92,14 +92,14 @@ impl StagedFile {
 
     async fn start_write(&mut self) -> io::Result<()> {
         join(&mut self.write).await?;
-        let (file, pieces) = (Arc::clone(&self.file), std::mem::take(&mut self.buffered));
+        let (file, chunks) = (Arc::clone(&self.file), std::mem::take(&mut self.buffered));
         let bytes = std::mem::take(&mut self.buffered_bytes) as u64;
         let reserve = self.reserve.clone();
         self.write = Some(spawn_blocking(move || {
             let _reservation = reserve.map(|reserve| reserve.admit(bytes)).transpose()?;
-            pieces
+            chunks
                 .iter()
-                .try_for_each(|piece| file.as_file().write_all(piece))
+                .try_for_each(|chunk| file.as_file().write_all(chunk))
         }));
         Ok(())
     }

@@ -6,12 +6,12 @@ use platform_spec::tracking::Point;
 use std::ops::Range;
 
 /// The points of one metric that later attempts have superseded.
-pub(crate) struct Superseded {
+pub(crate) struct SupersededPoints {
     /// For each resume: the time from its checkpoint until it, and the lowest step logged since.
     rollbacks: Vec<(Range<u64>, Option<i64>)>,
 }
 
-impl Superseded {
+impl SupersededPoints {
     /// `None` if no point of this metric can be superseded.
     pub fn new(key: &str, resumes: &[ResumeView]) -> Option<Self> {
         let rollback =

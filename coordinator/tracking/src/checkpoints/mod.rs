@@ -4,7 +4,7 @@ mod catalog;
 pub(crate) mod curve;
 
 use crate::database::Transaction;
-use crate::documents::{self, Which};
+use crate::documents::{self, Selector};
 use crate::error::TrackingError;
 use crate::store::Tracking;
 use catalog::Catalog;
@@ -38,7 +38,7 @@ impl Tracking {
     pub async fn restore_plan(
         &self,
         run: &str,
-        (attempt, member): (u32, u32),
+        (attempt, node_rank): (u32, u32),
         resume_from: Option<String>,
         skipped: Option<String>,
     ) -> Result<Option<RestorePlan>, TrackingError> {
@@ -51,7 +51,7 @@ impl Tracking {
                 {
                     return Ok(Ok(None));
                 }
-                let plan = catalog.plan(attempt, member, documents::now_us(), skipped);
+                let plan = catalog.plan(attempt, node_rank, documents::now_us(), skipped);
                 documents::save(transaction, KIND, &id, &catalog).await?;
                 Ok(Ok(Some(plan)))
             })
@@ -85,7 +85,7 @@ impl Tracking {
         let mut times = BTreeMap::new();
         // A catalog lists all its files, so only some are in memory at a time.
         for runs in runs.chunks(100) {
-            for document in self.documents(KIND, Which::Each(runs)).await? {
+            for document in self.documents(KIND, Selector::Ids(runs)).await? {
                 times.insert(document.id.clone(), document.read::<Catalog>()?.saved_us);
             }
         }

@@ -16,9 +16,9 @@ use std::path::Path;
 const FILE: &str = "tracking.commits";
 
 /// The file, or none where the disk does not let it be made: then less is checked.
-pub(crate) struct Commits(Option<File>);
+pub(crate) struct CommitCounter(Option<File>);
 
-impl Commits {
+impl CommitCounter {
     pub(crate) fn open(folder: &Path) -> Self {
         let mut options = File::options();
         let options = options.write(true).create(true).truncate(false);
@@ -26,7 +26,7 @@ impl Commits {
     }
 
     /// Writes down that this transaction, by its number, is committed.
-    pub(crate) fn note(&self, number: i32) {
+    pub(crate) fn record(&self, number: i32) {
         if let Some(file) = &self.0 {
             // In place and of one length: it needs no room on a full disk, and a kill leaves it whole.
             let _ = file.write_all_at(format!("{number:011}\n").as_bytes(), 0);
@@ -35,22 +35,22 @@ impl Commits {
 }
 
 /// Counts the transaction that is under way, and answers its number.
-pub(super) async fn count(transaction: &mut SqliteConnection) -> Result<i32, sqlx::Error> {
-    let number = held(transaction).await?.wrapping_add(1);
-    let counted = sqlx::raw_sql(AssertSqlSafe(format!("PRAGMA user_version = {number}")));
-    counted.execute(transaction).await?;
+pub(super) async fn increment(transaction: &mut SqliteConnection) -> Result<i32, sqlx::Error> {
+    let number = read_counter(transaction).await?.wrapping_add(1);
+    let statement = sqlx::raw_sql(AssertSqlSafe(format!("PRAGMA user_version = {number}")));
+    statement.execute(transaction).await?;
     Ok(number)
 }
 
-async fn held(connection: &mut SqliteConnection) -> Result<i32, sqlx::Error> {
-    let held = sqlx::query_scalar("PRAGMA user_version");
-    held.fetch_one(connection).await
+async fn read_counter(connection: &mut SqliteConnection) -> Result<i32, sqlx::Error> {
+    let query = sqlx::query_scalar("PRAGMA user_version");
+    query.fetch_one(connection).await
 }
 
 /// Refuses a database that has fewer transactions than it had committed.
 pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), TrackingError> {
-    let noted = fs::read_to_string(folder.join(FILE)).unwrap_or_default();
-    let Ok(noted) = noted.trim().parse::<i32>() else {
+    let expected = fs::read_to_string(folder.join(FILE)).unwrap_or_default();
+    let Ok(expected) = expected.trim().parse::<i32>() else {
         return Ok(());
     };
     if !database.exists() {
@@ -62,10 +62,10 @@ pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), Tracking
     // Only to read: whoever may write cuts off what it cannot read, and a person may still want it.
     let options = SqliteConnectOptions::new().filename(database);
     let mut connection = options.read_only(true).connect().await?;
-    let held = held(&mut connection).await?;
+    let actual = read_counter(&mut connection).await?;
     connection.close().await?;
     // The number begins again past its largest.
-    let missing = noted.wrapping_sub(held);
+    let missing = expected.wrapping_sub(actual);
     if missing <= 0 {
         return Ok(());
     }

@@ -23,12 +23,12 @@ const OFF_PLATFORM: Step = (
     "off-platform use",
     include_str!("../../migrations/both/0006_off_platform.sql"),
 );
-const BOOKS_GAP: Step = (
+const ACCOUNTING_GAP: Step = (
     7,
     "books gap",
     include_str!("../../migrations/both/0007_books_gap.sql"),
 );
-const TENANTS_OF_RUNS: Step = (
+const RUN_TENANTS: Step = (
     8,
     "tenants of runs",
     include_str!("../../migrations/both/0008_tenants_of_runs.sql"),
@@ -63,8 +63,8 @@ const SQLITE: &[Step] = &[
     AUDIT_READS,
     TRAFFIC,
     OFF_PLATFORM,
-    BOOKS_GAP,
-    TENANTS_OF_RUNS,
+    ACCOUNTING_GAP,
+    RUN_TENANTS,
     EXPERIMENTS,
     VISIBILITY,
 ];
@@ -79,8 +79,8 @@ const POSTGRES: &[Step] = &[
     AUDIT_READS,
     TRAFFIC,
     OFF_PLATFORM,
-    BOOKS_GAP,
-    TENANTS_OF_RUNS,
+    ACCOUNTING_GAP,
+    RUN_TENANTS,
     EXPERIMENTS,
     VISIBILITY,
 ];
@@ -127,22 +127,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_databases_have_the_same_newest_schema() {
+    fn sqlite_and_postgres_have_same_schema_version() {
         let newest = |migrations: Migrator| migrations.iter().map(|step| step.version).max();
         assert_eq!(newest(sqlite()), newest(postgres()));
     }
 
     #[test]
-    fn every_released_step_is_as_it_was_released() {
-        let is_as = |migrations: Migrator, released: &[(i64, [u8; 4])]| {
+    fn released_migration_checksums_are_unchanged() {
+        let has_checksums = |migrations: Migrator, released: &[(i64, [u8; 4])]| {
             let steps = migrations.iter();
-            let now = steps.map(|step| (step.version, step.checksum[..4].to_vec()));
-            let then = released
+            let actual = steps.map(|step| (step.version, step.checksum[..4].to_vec()));
+            let expected = released
                 .iter()
                 .map(|(version, sum)| (*version, sum.to_vec()));
-            now.eq(then)
+            actual.eq(expected)
         };
-        assert!(is_as(
+        assert!(has_checksums(
             sqlite(),
             &[
                 (1, [0x91, 0x15, 0xe0, 0x14]),
@@ -157,7 +157,7 @@ mod tests {
                 (10, [0x9c, 0x28, 0x43, 0x50])
             ]
         ));
-        assert!(is_as(
+        assert!(has_checksums(
             postgres(),
             &[
                 (3, [0x7b, 0x12, 0x06, 0x65]),

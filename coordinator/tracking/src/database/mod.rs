@@ -12,12 +12,12 @@ mod migrations;
 mod query;
 mod timeouts;
 
-pub(crate) use commit_counter::Commits;
+pub(crate) use commit_counter::CommitCounter;
 pub(crate) use migrations::{SCHEMA_VERSION, tables};
 pub(crate) use query::{Query, Value, column, placeholders, record};
 
 use crate::error::TrackingError;
-use commit_counter::{check, count};
+use commit_counter::{check, increment};
 use sha2::{Digest, Sha256};
 use sqlx::migrate::{Migrate, MigrateError, Migrator};
 use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
@@ -33,16 +33,16 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
-use timeouts::{answered, no_answer, within};
+use timeouts::{timeout_after, timeout_error, with_timeout};
 
 const SQLITE_FILE: &str = "tracking.sqlite";
 /// Connections that read. SQLite reads do not block each other, nor the writer; of a PostgreSQL's usual
 /// hundred connections three coordinators then take fifteen.
-const READERS: u32 = 4;
+const MAX_READERS: u32 = 4;
 /// How long a read waits for a connection, and a PostgreSQL may take to accept one.
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A change of the schema may have to rewrite years of books.
-const MIGRATE_WITHIN: Duration = Duration::from_secs(3600);
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(3600);
 /// What a URL may say behind its `?`. sqlx would only log others, values included, and a mistyped
 /// `sslmode` would mean no TLS.
 const URL_PARAMETERS: &[&str] = &[
@@ -61,10 +61,10 @@ const URL_PARAMETERS: &[&str] = &[
 
 /// Where the store keeps what it keeps. Shown without user and password.
 #[derive(Clone)]
-pub struct Database(Place);
+pub struct Database(Backend);
 
 #[derive(Clone)]
-enum Place {
+enum Backend {
     Sqlite(PathBuf),
     Postgres(Box<PgConnectOptions>),
 }
@@ -72,21 +72,21 @@ enum Place {
 impl Database {
     /// An SQLite of this process alone, in a folder.
     pub fn sqlite(folder: &Path) -> Self {
-        Self(Place::Sqlite(folder.to_owned()))
+        Self(Backend::Sqlite(folder.to_owned()))
     }
 
     /// A PostgreSQL, by a URL such as `postgres://USER:PASSWORD@HOST/NAME`.
     ///
     /// No error repeats what was given, for it may hold a password.
     pub fn postgres(url: &str) -> Result<Self, TrackingError> {
-        let refused = |why: String| {
+        let invalid = |reason: String| {
             TrackingError::Invalid(format!(
-                "the URL of the database is not valid: {why}; allowed is \
+                "the URL of the database is not valid: {reason}; allowed is \
                  postgres://USER:PASSWORD@HOST:PORT/NAME, with %XX for special characters"
             ))
         };
         if !(url.starts_with("postgres://") || url.starts_with("postgresql://")) {
-            return Err(refused("it does not begin with postgres://".to_owned()));
+            return Err(invalid("it does not begin with postgres://".to_owned()));
         }
         let parameters = url.split_once('?').map_or("", |(_, parameters)| parameters);
         let unknown = parameters
@@ -94,14 +94,14 @@ impl Database {
             .filter_map(|parameter| parameter.split('=').next())
             .find(|name| !name.is_empty() && !URL_PARAMETERS.contains(name));
         if unknown.is_some() {
-            return Err(refused(format!(
+            return Err(invalid(format!(
                 "it has a parameter that is not known; known are {}",
                 URL_PARAMETERS.join(", ")
             )));
         }
         // The library's own words repeat the value that is wrong.
         let options = PgConnectOptions::from_str(url).map_err(|_| {
-            refused(
+            invalid(
                 "its port is no number, or a parameter has a value that is not known".to_owned(),
             )
         })?;
@@ -110,20 +110,20 @@ impl Database {
             .get_database()
             .is_none_or(|name| name.is_empty() || name.contains('@'))
         {
-            return Err(refused("it names no database".to_owned()));
+            return Err(invalid("it names no database".to_owned()));
         }
         let options = match options.get_application_name() {
             Some(_) => options,
             None => options.application_name("platform coordinator"),
         };
-        Ok(Self(Place::Postgres(Box::new(
+        Ok(Self(Backend::Postgres(Box::new(
             options.disable_statement_logging(),
         ))))
     }
 
     /// Whether this failure to connect may pass by itself, so that the platform goes on without.
-    pub(crate) fn may_come_back(&self, error: &TrackingError) -> bool {
-        matches!(self.0, Place::Postgres(_)) && !matches!(error, TrackingError::Unusable(_))
+    pub(crate) fn is_transient(&self, error: &TrackingError) -> bool {
+        matches!(self.0, Backend::Postgres(_)) && !matches!(error, TrackingError::Unusable(_))
     }
 
     /// The connection that writes, its schema made or brought up to date.
@@ -134,7 +134,7 @@ impl Database {
     /// The connection that writes, with the schema migrated no further than `version`.
     pub(crate) async fn connect_at(&self, version: i64) -> Result<Connection, TrackingError> {
         match &self.0 {
-            Place::Sqlite(folder) => {
+            Backend::Sqlite(folder) => {
                 tokio::fs::create_dir_all(folder).await.map_err(|error| {
                     TrackingError::Unavailable(format!(
                         "cannot create {}: {error}",
@@ -152,49 +152,49 @@ impl Database {
                         &mut connection,
                     )
                     .await?;
-                    Ok(Connection::Sqlite(connection, Commits::open(folder)))
+                    Ok(Connection::Sqlite(connection, CommitCounter::open(folder)))
                 };
                 connecting
                     .await
-                    .map_err(|error: TrackingError| error.of(self))
+                    .map_err(|error: TrackingError| error.with_database(self))
             }
-            Place::Postgres(options) => {
-                let mut connection = within(CONNECT_WITHIN, options.connect())
+            Backend::Postgres(options) => {
+                let mut connection = timeout_after(CONNECT_TIMEOUT, options.connect())
                     .await
-                    .map_err(|error| TrackingError::from(error).of(self))?;
+                    .map_err(|error| TrackingError::from(error).with_database(self))?;
                 // A coordinator that stands still in a transaction keeps the others from writing: the
                 // database ends it, and nothing of it is stored.
-                answered(connection.execute("SET idle_in_transaction_session_timeout = '10s'"))
+                with_timeout(connection.execute("SET idle_in_transaction_session_timeout = '10s'"))
                     .await?;
                 let migrating = migrate(
                     migrations::up_to(version, migrations::postgres()),
                     &mut connection,
                 );
-                tokio::time::timeout(MIGRATE_WITHIN, migrating)
+                tokio::time::timeout(MIGRATION_TIMEOUT, migrating)
                     .await
-                    .map_err(|_| TrackingError::from(no_answer(MIGRATE_WITHIN)))?
-                    .map_err(|error| TrackingError::from(error).of(self))?;
+                    .map_err(|_| TrackingError::from(timeout_error(MIGRATION_TIMEOUT)))?
+                    .map_err(|error| TrackingError::from(error).with_database(self))?;
                 Ok(Connection::Postgres(connection))
             }
         }
     }
 
     /// Connections that read, made when they are needed.
-    pub(crate) fn readers(&self) -> Readers {
+    pub(crate) fn readers(&self) -> ReadPool {
         match &self.0 {
-            Place::Sqlite(folder) => Readers::Sqlite(
+            Backend::Sqlite(folder) => ReadPool::Sqlite(
                 SqlitePoolOptions::new()
                     .min_connections(0)
-                    .max_connections(READERS)
+                    .max_connections(MAX_READERS)
                     .idle_timeout(Duration::from_secs(60))
                     .after_release(|connection, _| Box::pin(has_no_transaction(connection)))
                     .connect_lazy_with(sqlite_options(folder).read_only(true)),
             ),
-            Place::Postgres(options) => Readers::Postgres(
+            Backend::Postgres(options) => ReadPool::Postgres(
                 PgPoolOptions::new()
                     .min_connections(0)
-                    .max_connections(READERS)
-                    .acquire_timeout(CONNECT_WITHIN)
+                    .max_connections(MAX_READERS)
+                    .acquire_timeout(CONNECT_TIMEOUT)
                     .idle_timeout(Duration::from_secs(60))
                     .connect_lazy_with((**options).clone()),
             ),
@@ -237,8 +237,8 @@ fn sqlite_options(folder: &Path) -> SqliteConnectOptions {
 impl fmt::Display for Database {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Place::Sqlite(folder) => write!(formatter, "SQLite in {}", folder.display()),
-            Place::Postgres(options) => write!(
+            Backend::Sqlite(folder) => write!(formatter, "SQLite in {}", folder.display()),
+            Backend::Postgres(options) => write!(
                 formatter,
                 "postgres://{}:{}/{}",
                 options
@@ -260,7 +260,7 @@ impl fmt::Debug for Database {
 
 /// The connection that writes.
 pub(crate) enum Connection {
-    Sqlite(SqliteConnection, Commits),
+    Sqlite(SqliteConnection, CommitCounter),
     Postgres(PgConnection),
 }
 
@@ -285,27 +285,27 @@ impl Connection {
                 // Whatever the database's default is: each statement must see what was committed while
                 // the locks were waited for.
                 let begin = "BEGIN ISOLATION LEVEL READ COMMITTED";
-                let mut transaction = answered(connection.begin_with(begin)).await?;
+                let mut transaction = with_timeout(connection.begin_with(begin)).await?;
                 let keys: BTreeSet<i64> = keys.map(lock_key).collect();
                 let lock = sqlx::query("SELECT pg_advisory_xact_lock(key) FROM UNNEST($1) AS key")
                     .bind(keys.into_iter().collect::<Vec<i64>>());
-                answered(lock.execute(&mut *transaction)).await?;
+                with_timeout(lock.execute(&mut *transaction)).await?;
                 Ok(Transaction::Postgres(transaction))
             }
         }
     }
 
     /// Hears that a transaction was committed, by what [`Transaction::count`] said of it.
-    pub(crate) fn committed(&self, number: Option<i32>) {
+    pub(crate) fn record_commit(&self, number: Option<i32>) {
         if let (Self::Sqlite(_, commits), Some(number)) = (self, number) {
-            commits.note(number);
+            commits.record(number);
         }
     }
 
     pub(crate) async fn close(self) -> Result<(), sqlx::Error> {
         match self {
             Self::Sqlite(connection, _) => connection.close().await,
-            Self::Postgres(connection) => answered(connection.close()).await,
+            Self::Postgres(connection) => with_timeout(connection.close()).await,
         }
     }
 }
@@ -318,12 +318,12 @@ fn lock_key(name: &str) -> i64 {
 
 /// Connections that read.
 #[derive(Clone)]
-pub(crate) enum Readers {
+pub(crate) enum ReadPool {
     Sqlite(SqlitePool),
     Postgres(PgPool),
 }
 
-impl Readers {
+impl ReadPool {
     /// Begins to read: every statement sees the same moment. Ends by being dropped.
     pub(crate) async fn begin(&self) -> Result<Transaction<'static>, sqlx::Error> {
         match self {
@@ -331,7 +331,7 @@ impl Readers {
             Self::Postgres(pool) => {
                 let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
                 Ok(Transaction::Postgres(
-                    answered(pool.begin_with(begin)).await?,
+                    with_timeout(pool.begin_with(begin)).await?,
                 ))
             }
         }
@@ -398,9 +398,9 @@ impl Transaction<'_> {
 
     /// Counts the transaction in an SQLite, which forgets some after a crash when its log is damaged. A server
     /// looks after its own.
-    pub(crate) async fn count(&mut self) -> Result<Option<i32>, sqlx::Error> {
+    pub(crate) async fn increment_counter(&mut self) -> Result<Option<i32>, sqlx::Error> {
         match self {
-            Self::Sqlite(transaction) => count(transaction).await.map(Some),
+            Self::Sqlite(transaction) => increment(transaction).await.map(Some),
             Self::Postgres(_) => Ok(None),
         }
     }
@@ -408,7 +408,7 @@ impl Transaction<'_> {
     pub(crate) async fn commit(self) -> Result<(), sqlx::Error> {
         match self {
             Self::Sqlite(transaction) => transaction.commit().await,
-            Self::Postgres(transaction) => answered(transaction.commit()).await,
+            Self::Postgres(transaction) => with_timeout(transaction.commit()).await,
         }
     }
 }
@@ -418,19 +418,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_reader_whose_transaction_was_ended_by_sqlite_does_not_show_the_past_for_ever() {
+    async fn reader_sees_new_commits_after_automatic_rollback() {
         let folder = tempfile::tempdir().unwrap();
         let database = Database::sqlite(folder.path());
         let mut writer = database.connect().await.unwrap();
         let readers = database.readers();
-        let mut spoilt = readers.begin().await.unwrap();
+        let mut aborted = readers.begin().await.unwrap();
         // What SQLite does by itself when a read fails.
-        spoilt.query("ROLLBACK").execute().await.unwrap();
-        drop(spoilt);
+        aborted.query("ROLLBACK").execute().await.unwrap();
+        drop(aborted);
         for now in 1..5_i64 {
             let mut transaction = writer.begin(std::iter::empty()).await.unwrap();
-            let moved = transaction.query("UPDATE outbox_watermark SET sequence = $1");
-            moved.bind(now).execute().await.unwrap();
+            let update = transaction.query("UPDATE outbox_watermark SET sequence = $1");
+            update.bind(now).execute().await.unwrap();
             transaction.commit().await.unwrap();
             let mut reader = readers.begin().await.unwrap();
             let read = reader.query("SELECT sequence FROM outbox_watermark");
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_never_shown() {
+    fn password_is_never_displayed() {
         let database =
             Database::postgres("postgres://ana:s3cret@books.corp:5433/platform").unwrap();
         assert_eq!(database.to_string(), "postgres://books.corp:5433/platform");
@@ -456,9 +456,9 @@ mod tests {
             "postgres://ana:s3cret@books/platform?sslmode=s3cret",
             "s3cret",
         ] {
-            let refused = Database::postgres(url).unwrap_err().to_string();
-            assert!(refused.contains("postgres://USER:PASSWORD@"), "{refused}");
-            assert!(!refused.contains("s3cret"), "{refused}");
+            let error = Database::postgres(url).unwrap_err().to_string();
+            assert!(error.contains("postgres://USER:PASSWORD@"), "{error}");
+            assert!(!error.contains("s3cret"), "{error}");
         }
     }
 }

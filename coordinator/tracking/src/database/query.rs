@@ -1,6 +1,6 @@
 //! One statement with its values, sent to whichever database there is.
 
-use super::answered;
+use super::with_timeout;
 use futures::stream::BoxStream;
 use sqlx::postgres::PgRow;
 use sqlx::sqlite::SqliteRow;
@@ -56,7 +56,7 @@ impl<'c> Query<'c> {
                 connection,
                 match value.into() {
                     Value::Integer(value) => statement.bind(value),
-                    Value::Flag(value) => statement.bind(value),
+                    Value::Bool(value) => statement.bind(value),
                     Value::Text(value) => statement.bind(value),
                     Value::Bytes(value) => statement.bind(value),
                 },
@@ -65,7 +65,7 @@ impl<'c> Query<'c> {
                 connection,
                 match value.into() {
                     Value::Integer(value) => statement.bind(value),
-                    Value::Flag(value) => statement.bind(value),
+                    Value::Bool(value) => statement.bind(value),
                     Value::Text(value) => statement.bind(value.map(without_nul)),
                     Value::Bytes(value) => statement.bind(value),
                 },
@@ -74,7 +74,7 @@ impl<'c> Query<'c> {
     }
 
     /// Does not keep the statement prepared: its text is unlikely to come again.
-    pub(crate) fn once(self) -> Self {
+    pub(crate) fn uncached(self) -> Self {
         match self {
             Self::Sqlite(connection, statement) => {
                 Self::Sqlite(connection, statement.persistent(false))
@@ -89,7 +89,7 @@ impl<'c> Query<'c> {
         match self {
             Self::Sqlite(connection, statement) => statement.execute(connection).await.map(drop),
             Self::Postgres(connection, statement) => {
-                answered(statement.execute(connection)).await.map(drop)
+                with_timeout(statement.execute(connection)).await.map(drop)
             }
         }
     }
@@ -101,7 +101,7 @@ impl<'c> Query<'c> {
                 row.as_ref().map(T::from_row).transpose()
             }
             Self::Postgres(connection, statement) => {
-                let row = answered(statement.fetch_optional(connection)).await?;
+                let row = with_timeout(statement.fetch_optional(connection)).await?;
                 row.as_ref().map(T::from_row).transpose()
             }
         }
@@ -118,7 +118,7 @@ impl<'c> Query<'c> {
                 rows.iter().map(T::from_row).collect()
             }
             Self::Postgres(connection, statement) => {
-                let rows = answered(statement.fetch_all(connection)).await?;
+                let rows = with_timeout(statement.fetch_all(connection)).await?;
                 rows.iter().map(T::from_row).collect()
             }
         }
@@ -140,7 +140,7 @@ impl<'c> Query<'c> {
 /// What a column holds.
 pub(crate) enum Value<'v> {
     Integer(Option<i64>),
-    Flag(bool),
+    Bool(bool),
     Text(Option<Cow<'v, str>>),
     Bytes(Vec<u8>),
 }
@@ -183,7 +183,7 @@ impl From<Option<i64>> for Value<'_> {
 
 impl From<bool> for Value<'_> {
     fn from(value: bool) -> Self {
-        Self::Flag(value)
+        Self::Bool(value)
     }
 }
 

@@ -6,26 +6,26 @@ use std::time::Duration;
 /// After so long without an answer to one statement a PostgreSQL counts as gone: a network that swallows
 /// packets is otherwise noticed after a quarter of an hour. A writer may have to wait for another
 /// coordinator's transaction, which takes a second at most.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bounds the wait for PostgreSQL. The driver's futures are large, and an unoptimised build copies a future into the stack
 /// frame of every caller, so they are boxed here.
-pub(crate) fn answered<T>(
-    answer: impl Future<Output = Result<T, sqlx::Error>>,
+pub(crate) fn with_timeout<T>(
+    future: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> impl Future<Output = Result<T, sqlx::Error>> {
-    within(ANSWER_WITHIN, Box::pin(answer))
+    timeout_after(QUERY_TIMEOUT, Box::pin(future))
 }
 
-pub(crate) async fn within<T>(
-    bound: Duration,
-    answer: impl Future<Output = Result<T, sqlx::Error>>,
+pub(crate) async fn timeout_after<T>(
+    timeout: Duration,
+    future: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> Result<T, sqlx::Error> {
-    tokio::time::timeout(bound, answer)
+    tokio::time::timeout(timeout, future)
         .await
-        .unwrap_or_else(|_| Err(no_answer(bound)))
+        .unwrap_or_else(|_| Err(timeout_error(timeout)))
 }
 
-pub(crate) fn no_answer(bound: Duration) -> sqlx::Error {
-    let why = format!("no answer within {bound:?}");
-    io::Error::new(io::ErrorKind::TimedOut, why).into()
+pub(crate) fn timeout_error(timeout: Duration) -> sqlx::Error {
+    let message = format!("no answer within {timeout:?}");
+    io::Error::new(io::ErrorKind::TimedOut, message).into()
 }

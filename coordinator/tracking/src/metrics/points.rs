@@ -19,8 +19,8 @@ pub(crate) const SMALL_POINTS: u64 = 256;
 pub(crate) const OPEN_POINTS: u64 = 32;
 
 const VERSION: u8 = 1;
-const SUMMED_VERSION: u8 = 2;
-const SUM_BYTES: usize = 4;
+const CHECKSUM_VERSION: u8 = 2;
+const CHECKSUM_BYTES: usize = 4;
 
 /// Why packed bytes cannot be read: they are not ours, or the disk changed them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,16 +28,16 @@ const SUM_BYTES: usize = 4;
 pub(crate) struct DamagedChunk(&'static str);
 
 /// Packs points, in their order, with a sum of their bytes.
-pub(crate) fn pack_summed(points: &[Point]) -> Vec<u8> {
+pub(crate) fn pack_with_checksum(points: &[Point]) -> Vec<u8> {
     let plain = pack(points);
-    let mut packed = Vec::with_capacity(plain.len() + SUM_BYTES);
-    packed.push(SUMMED_VERSION);
-    packed.extend_from_slice(&sum(&plain[1..]));
+    let mut packed = Vec::with_capacity(plain.len() + CHECKSUM_BYTES);
+    packed.push(CHECKSUM_VERSION);
+    packed.extend_from_slice(&checksum(&plain[1..]));
     packed.extend_from_slice(&plain[1..]);
     packed
 }
 
-fn sum(bytes: &[u8]) -> [u8; SUM_BYTES] {
+fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(bytes));
     [a, b, c, d]
 }
@@ -69,14 +69,14 @@ pub(crate) fn unpack(packed: &[u8], points: &mut Vec<Point>) -> Result<(), Damag
     let (&version, mut rest) = packed.split_first().ok_or(DamagedChunk("it is empty"))?;
     match version {
         VERSION => {}
-        SUMMED_VERSION => {
-            let (summed, behind) = rest
-                .split_first_chunk::<SUM_BYTES>()
+        CHECKSUM_VERSION => {
+            let (expected, body) = rest
+                .split_first_chunk::<CHECKSUM_BYTES>()
                 .ok_or(DamagedChunk("it ends early"))?;
-            if *summed != sum(behind) {
+            if *expected != checksum(body) {
                 return Err(DamagedChunk("its bytes are not those that were written"));
             }
-            rest = behind;
+            rest = body;
         }
         _ => return Err(DamagedChunk("its version is not known")),
     }
@@ -100,8 +100,8 @@ pub(crate) fn unpack(packed: &[u8], points: &mut Vec<Point>) -> Result<(), Damag
         time = time.wrapping_add(unzigzag(take_varint(&mut rest)?));
         point.time_us = time as u64;
     }
-    let (values, left) = rest.as_chunks::<8>();
-    if values.len() != count || !left.is_empty() {
+    let (values, trailing) = rest.as_chunks::<8>();
+    if values.len() != count || !trailing.is_empty() {
         return Err(DamagedChunk("its values do not match its count"));
     }
     for (point, bits) in points[start..].iter_mut().zip(values) {
@@ -142,19 +142,19 @@ fn take_varint(rest: &mut &[u8]) -> Result<u64, DamagedChunk> {
 /// Thins a series of known length as it streams by, in memory that depends only on what is kept. The
 /// first and last points stay; between them each of equal stretches gives its smallest and largest
 /// value and its first NaN, in the order they came, so that no spike or divergence is thinned away.
-pub(crate) struct Thinner {
+pub(crate) struct Downsampler {
     total: u64,
     max: usize,
     seen: u64,
     buckets: u64,
     bucket: u64,
-    least: Option<(u64, Point)>,
-    most: Option<(u64, Point)>,
+    lowest: Option<(u64, Point)>,
+    highest: Option<(u64, Point)>,
     nan: Option<(u64, Point)>,
-    kept: Vec<Point>,
+    output: Vec<Point>,
 }
 
-impl Thinner {
+impl Downsampler {
     /// For a series of `total` points, keeping at most `max`.
     pub(crate) fn new(total: u64, max: usize) -> Self {
         Self {
@@ -163,10 +163,10 @@ impl Thinner {
             seen: 0,
             buckets: (max.saturating_sub(2) / 2) as u64,
             bucket: 0,
-            least: None,
-            most: None,
+            lowest: None,
+            highest: None,
             nan: None,
-            kept: Vec::with_capacity(max.min(usize::try_from(total).unwrap_or(max))),
+            output: Vec::with_capacity(max.min(usize::try_from(total).unwrap_or(max))),
         }
     }
 
@@ -178,18 +178,18 @@ impl Thinner {
         }
         self.seen += 1;
         if self.total <= self.max as u64 {
-            self.kept.push(point);
+            self.output.push(point);
             return;
         }
         let last = index + 1 == self.total;
         if last {
             self.flush();
             if self.max >= 1 {
-                self.kept.push(point);
+                self.output.push(point);
             }
         } else if index == 0 {
             if self.max >= 2 {
-                self.kept.push(point);
+                self.output.push(point);
             }
         } else if self.buckets > 0 {
             let bucket = (u128::from(index - 1) * u128::from(self.buckets)
@@ -202,41 +202,42 @@ impl Thinner {
                 self.nan.get_or_insert((index, point));
                 return;
             }
-            let replaces = |held: Option<(u64, Point)>, smaller: bool| match held {
+            let replaces = |current: Option<(u64, Point)>, smaller: bool| match current {
                 None => true,
-                Some((_, held)) if smaller => point.value < held.value,
-                Some((_, held)) => point.value > held.value,
+                Some((_, current)) if smaller => point.value < current.value,
+                Some((_, current)) => point.value > current.value,
             };
-            if replaces(self.least, true) {
-                self.least = Some((index, point));
+            if replaces(self.lowest, true) {
+                self.lowest = Some((index, point));
             }
-            if replaces(self.most, false) {
-                self.most = Some((index, point));
+            if replaces(self.highest, false) {
+                self.highest = Some((index, point));
             }
         }
     }
 
     fn flush(&mut self) {
-        let held = [self.least.take(), self.most.take(), self.nan.take()];
-        let mut held: Vec<(u64, Point)> = held.into_iter().flatten().collect();
-        held.sort_unstable_by_key(|(at, _)| *at);
-        held.dedup_by_key(|(at, _)| *at);
-        self.kept.extend(held.into_iter().map(|(_, point)| point));
+        let points = [self.lowest.take(), self.highest.take(), self.nan.take()];
+        let mut points: Vec<(u64, Point)> = points.into_iter().flatten().collect();
+        points.sort_unstable_by_key(|(at, _)| *at);
+        points.dedup_by_key(|(at, _)| *at);
+        self.output
+            .extend(points.into_iter().map(|(_, point)| point));
     }
 
     /// The remaining points, in order.
     pub(crate) fn finish(mut self) -> Vec<Point> {
         self.flush();
-        if self.kept.len() <= self.max {
-            return self.kept;
+        if self.output.len() <= self.max {
+            return self.output;
         }
         // Stretches with a NaN give three points, so there have to be fewer stretches.
-        let mut coarser = Self::new(self.kept.len() as u64, self.max);
+        let mut coarser = Self::new(self.output.len() as u64, self.max);
         coarser.buckets = (self.max.saturating_sub(2) / 3) as u64;
-        for point in self.kept {
+        for point in self.output {
             coarser.push(point);
         }
-        coarser.kept
+        coarser.output
     }
 }
 
@@ -254,62 +255,62 @@ mod tests {
 
     proptest! {
         #[test]
-        fn packed_points_read_back_bit_for_bit(
+        fn packing_round_trips_bit_for_bit(
             raw in proptest::collection::vec((any::<i64>(), any::<u64>(), any::<u64>()), 0..300)
         ) {
             let points: Vec<Point> = raw.iter()
                 .map(|&(step, time_us, value)| Point { step, time_us, value: f64::from_bits(value) })
                 .collect();
-            let mut back = Vec::new();
-            unpack(&pack(&points), &mut back).unwrap();
-            prop_assert_eq!(bits(&back), bits(&points));
-            back.clear();
-            unpack(&pack_summed(&points), &mut back).unwrap();
-            prop_assert_eq!(bits(&back), bits(&points));
+            let mut decoded = Vec::new();
+            unpack(&pack(&points), &mut decoded).unwrap();
+            prop_assert_eq!(bits(&decoded), bits(&points));
+            decoded.clear();
+            unpack(&pack_with_checksum(&points), &mut decoded).unwrap();
+            prop_assert_eq!(bits(&decoded), bits(&points));
         }
 
         #[test]
-        fn no_bit_of_a_summed_chunk_changes_unseen(values in 0..40_u64, at in any::<prop::sample::Index>()) {
+        fn checksum_detects_any_single_bit_flip(values in 0..40_u64, at in any::<prop::sample::Index>()) {
             let points: Vec<Point> = (0..values)
                 .map(|at| Point { step: at as i64, time_us: at, value: at as f64 })
                 .collect();
-            let mut packed = pack_summed(&points);
+            let mut packed = pack_with_checksum(&points);
             let bit = at.index(packed.len() * 8);
             packed[bit / 8] ^= 1 << (bit % 8);
             prop_assert!(unpack(&packed, &mut Vec::new()).is_err());
         }
 
         #[test]
-        fn damaged_chunks_are_refused_without_a_panic(
+        fn unpack_does_not_panic_on_arbitrary_bytes(
             bytes in proptest::collection::vec(any::<u8>(), 0..200)
         ) {
             let _ = unpack(&bytes, &mut Vec::new());
         }
 
         #[test]
-        fn thinning_keeps_both_ends_the_extremes_and_the_limit(
+        fn downsampling_keeps_endpoints_and_extremes_within_limit(
             values in proptest::collection::vec(-1000.0..1000.0_f64, 1..400),
             max in 4usize..60,
         ) {
             let points: Vec<Point> = values.iter().enumerate()
                 .map(|(at, &value)| Point { step: at as i64, time_us: 0, value })
                 .collect();
-            let mut thinner = Thinner::new(points.len() as u64, max);
-            points.iter().for_each(|&point| thinner.push(point));
-            let kept = thinner.finish();
-            prop_assert!(kept.len() <= max);
-            prop_assert!(kept.windows(2).all(|pair| pair[0].step < pair[1].step));
-            prop_assert_eq!(kept[0], points[0]);
-            prop_assert_eq!(kept[kept.len() - 1], points[points.len() - 1]);
+            let mut sampler = Downsampler::new(points.len() as u64, max);
+            points.iter().for_each(|&point| sampler.push(point));
+            let output = sampler.finish();
+            prop_assert!(output.len() <= max);
+            prop_assert!(output.windows(2).all(|pair| pair[0].step < pair[1].step));
+            prop_assert_eq!(output[0], points[0]);
+            prop_assert_eq!(output[output.len() - 1], points[points.len() - 1]);
             let largest = |points: &[Point]| points.iter().map(|p| p.value).fold(f64::MIN, f64::max);
             let smallest = |points: &[Point]| points.iter().map(|p| p.value).fold(f64::MAX, f64::min);
-            prop_assert_eq!(largest(&kept), largest(&points));
-            prop_assert_eq!(smallest(&kept), smallest(&points));
+            prop_assert_eq!(largest(&output), largest(&points));
+            prop_assert_eq!(smallest(&output), smallest(&points));
         }
     }
 
     #[test]
-    fn the_bytes_of_a_chunk_never_change() {
+    fn chunk_encoding_matches_golden_bytes() {
         let packed = pack(&[
             Point {
                 step: 1,
@@ -327,20 +328,20 @@ mod tests {
             0xf0, 0x7f,
         ];
         assert_eq!(packed, golden);
-        let summed = pack_summed(&[]);
-        assert_eq!(summed, [2, 0x6e, 0x34, 0x0b, 0x9c, 0]);
+        let with_checksum = pack_with_checksum(&[]);
+        assert_eq!(with_checksum, [2, 0x6e, 0x34, 0x0b, 0x9c, 0]);
     }
 
     #[test]
-    fn a_count_that_lies_allocates_nothing() {
-        let mut lying = vec![VERSION];
-        push_varint(&mut lying, u64::MAX);
-        assert!(unpack(&lying, &mut Vec::new()).is_err());
+    fn rejects_oversized_count_without_allocating() {
+        let mut corrupt = vec![VERSION];
+        push_varint(&mut corrupt, u64::MAX);
+        assert!(unpack(&corrupt, &mut Vec::new()).is_err());
     }
 
     #[test]
-    fn thinning_keeps_a_single_nan_and_the_spikes_next_to_it() {
-        let mut thinner = Thinner::new(10_000, 100);
+    fn downsampling_keeps_nan_and_adjacent_spikes() {
+        let mut sampler = Downsampler::new(10_000, 100);
         for step in 0..10_000 {
             let value = match step {
                 5_000 => -9.0,
@@ -348,13 +349,13 @@ mod tests {
                 5_002 => 9.0,
                 _ => (step as f64).sin(),
             };
-            thinner.push(Point {
+            sampler.push(Point {
                 step,
                 time_us: 0,
                 value,
             });
         }
-        let steps: Vec<i64> = thinner.finish().iter().map(|point| point.step).collect();
+        let steps: Vec<i64> = sampler.finish().iter().map(|point| point.step).collect();
         assert!(steps.len() <= 100 && steps.is_sorted(), "{steps:?}");
         for step in [0, 5_000, 5_001, 5_002, 9_999] {
             assert!(steps.contains(&step), "{step} is not in {steps:?}");
@@ -362,15 +363,15 @@ mod tests {
     }
 
     #[test]
-    fn thinning_to_one_keeps_the_last() {
-        let mut thinner = Thinner::new(10, 1);
+    fn downsampling_with_limit_one_returns_one_point() {
+        let mut sampler = Downsampler::new(10, 1);
         for step in 0..10 {
-            thinner.push(Point {
+            sampler.push(Point {
                 step,
                 time_us: 0,
                 value: 0.0,
             });
         }
-        assert_eq!(thinner.finish().len(), 1);
+        assert_eq!(sampler.finish().len(), 1);
     }
 }

@@ -4,7 +4,7 @@
 //! it has [`OPEN_POINTS`]. When the series passes a multiple of [`SMALL_POINTS`], the chunks since the previous multiple
 //! are merged, and the same happens at multiples of [`CHUNK_POINTS`]. Full chunks are never touched again.
 
-use super::points::{CHUNK_POINTS, OPEN_POINTS, SMALL_POINTS, pack, pack_summed, unpack};
+use super::points::{CHUNK_POINTS, OPEN_POINTS, SMALL_POINTS, pack, pack_with_checksum, unpack};
 use crate::database::{Transaction, placeholders};
 use platform_spec::tracking::Point;
 use sqlx::AssertSqlSafe;
@@ -12,59 +12,59 @@ use std::collections::HashMap;
 
 /// Series, or chunks, that one statement takes: databases allow some 32,000 values in each, and what is read of so many
 /// chunks is in memory together.
-const AT_ONCE: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 /// A series as it stands in the store.
 #[derive(Debug)]
-pub(crate) struct Stored {
+pub(crate) struct StoredSeries {
     id: i64,
     points: u64,
     /// What the series shows as its newest.
     pub latest: Point,
     /// The open chunk, if it has room.
-    open: Option<Packed>,
+    open: Option<PackedChunk>,
 }
 
 /// A stored chunk: its first point and its bytes.
-type Packed = (i64, Vec<u8>);
+type PackedChunk = (i64, Vec<u8>);
 
 /// A metric with points of the call being stored.
-pub(crate) struct OpenSeries {
+pub(crate) struct SeriesAppend {
     pub name: String,
     /// As it was before the call.
-    pub stored: Option<Stored>,
+    pub stored: Option<StoredSeries>,
     pub points: Vec<Point>,
     /// What the series shows as its newest from now on. `None`: the last of these points.
     pub latest: Option<Point>,
 }
 
-impl OpenSeries {
-    fn before(&self) -> u64 {
+impl SeriesAppend {
+    fn old_len(&self) -> u64 {
         self.stored.as_ref().map_or(0, |stored| stored.points)
     }
 
-    fn after(&self) -> u64 {
-        self.before() + self.points.len() as u64
+    fn new_len(&self) -> u64 {
+        self.old_len() + self.points.len() as u64
     }
 
     /// From where on chunks are merged, if the new points complete a small or a full chunk.
-    fn merged_from(&self) -> Option<u64> {
-        let (before, after) = (self.before(), self.after());
+    fn merge_start(&self) -> Option<u64> {
+        let (before, after) = (self.old_len(), self.new_len());
         let mut sizes = [CHUNK_POINTS, SMALL_POINTS].into_iter();
         let size = sizes.find(|size| before / size != after / size)?;
         Some(before - before % size)
     }
 
     /// The open chunk as a list of one or none, and where it begins.
-    fn open_chunk(&self) -> (u64, &[Packed]) {
+    fn open_chunk(&self) -> (u64, &[PackedChunk]) {
         match self.stored.as_ref().and_then(|stored| stored.open.as_ref()) {
             Some(chunk) => (chunk.0 as u64, std::slice::from_ref(chunk)),
-            None => (self.before(), &[]),
+            None => (self.old_len(), &[]),
         }
     }
 }
 
-type FoundRow = (
+type SeriesRow = (
     String,
     i64,
     i64,
@@ -80,10 +80,10 @@ pub(crate) async fn find(
     transaction: &mut Transaction<'_>,
     run_id: i64,
     names: impl Iterator<Item = &String>,
-) -> Result<HashMap<String, Stored>, sqlx::Error> {
+) -> Result<HashMap<String, StoredSeries>, sqlx::Error> {
     let names: Vec<&String> = names.collect();
     let mut found = HashMap::with_capacity(names.len());
-    for names in names.chunks(AT_ONCE) {
+    for names in names.chunks(BATCH_SIZE) {
         let sql = format!(
             "SELECT s.name, s.id, s.points, s.latest_step, s.latest_time_us, s.latest_bits, c.first_point, c.packed \
              FROM series s LEFT JOIN chunk c ON c.series_id = s.id AND c.first_point > s.points - {OPEN_POINTS} \
@@ -94,11 +94,11 @@ pub(crate) async fn find(
         for name in names {
             query = query.bind(*name);
         }
-        let mut rows: Vec<FoundRow> = query.fetch_all().await?;
+        let mut rows: Vec<SeriesRow> = query.fetch_all().await?;
         // Behind a damaged chunk there may be a second short one. The last counts.
         rows.sort_by_key(|row| row.6);
         for (name, id, points, step, time_us, bits, first, packed) in rows {
-            let stored = Stored {
+            let stored = StoredSeries {
                 id,
                 points: points as u64,
                 latest: Point {
@@ -117,7 +117,7 @@ pub(crate) async fn find(
 /// The last points of a series, at least `count` where it has as many. Of damaged ones there are none.
 pub(crate) async fn last_points(
     transaction: &mut Transaction<'_>,
-    stored: &Stored,
+    stored: &StoredSeries,
     count: u64,
 ) -> Result<Vec<Point>, sqlx::Error> {
     let from = stored.points.saturating_sub(count) / CHUNK_POINTS * CHUNK_POINTS;
@@ -138,20 +138,20 @@ pub(crate) async fn last_points(
 pub(crate) async fn append(
     transaction: &mut Transaction<'_>,
     run_id: i64,
-    mut all: Vec<OpenSeries>,
+    mut all: Vec<SeriesAppend>,
 ) -> Result<(), sqlx::Error> {
     all.retain(|series| !series.points.is_empty());
-    for some in all.chunks(AT_ONCE) {
-        let ids = store_newest(transaction, run_id, some).await?;
-        let some: Vec<(i64, &OpenSeries)> = ids.into_iter().zip(some).collect();
-        let merged = merged_chunks(transaction, &some).await?;
-        let mut new = Vec::with_capacity(some.len());
-        for (id, series) in some {
-            let (from, chunks) = match series.merged_from() {
+    for batch in all.chunks(BATCH_SIZE) {
+        let ids = upsert_series(transaction, run_id, batch).await?;
+        let batch: Vec<(i64, &SeriesAppend)> = ids.into_iter().zip(batch).collect();
+        let merged = load_chunks_to_merge(transaction, &batch).await?;
+        let mut new = Vec::with_capacity(batch.len());
+        for (id, series) in batch {
+            let (from, chunks) = match series.merge_start() {
                 Some(from) => (from, merged.get(&id).map_or(&[][..], Vec::as_slice)),
                 None => series.open_chunk(),
             };
-            let first = add(transaction.is_shared(), id, series, from, chunks, &mut new);
+            let first = rechunk(transaction.is_shared(), id, series, from, chunks, &mut new);
             // The first is overwritten, and the others are within it from now on.
             if chunks.len() > 1 {
                 let delete = "DELETE FROM chunk WHERE series_id = $1 AND first_point > $2";
@@ -165,15 +165,15 @@ pub(crate) async fn append(
 }
 
 /// Stores how many points each series has, and the newest of them. Each has new ones. Answers with their ids, in order.
-async fn store_newest(
+async fn upsert_series(
     transaction: &mut Transaction<'_>,
     run_id: i64,
-    all: &[OpenSeries],
+    all: &[SeriesAppend],
 ) -> Result<Vec<i64>, sqlx::Error> {
-    let known = all.iter().map(|series| Some(series.stored.as_ref()?.id));
-    let known: Option<Vec<i64>> = known.collect();
+    let known_ids = all.iter().map(|series| Some(series.stored.as_ref()?.id));
+    let known_ids: Option<Vec<i64>> = known_ids.collect();
     // Each returned row costs as much as storing it.
-    let returning = if known.is_some() {
+    let returning = if known_ids.is_some() {
         ""
     } else {
         "RETURNING name, id"
@@ -192,29 +192,29 @@ async fn store_newest(
         statement = statement
             .bind(run_id)
             .bind(&series.name)
-            .bind(series.after() as i64)
+            .bind(series.new_len() as i64)
             .bind(latest.step)
             .bind(latest.time_us as i64)
             .bind(latest.value.to_bits() as i64);
     }
     let ids: HashMap<String, i64> = statement.fetch_all().await?.into_iter().collect();
-    Ok(known.unwrap_or_else(|| all.iter().map(|series| ids[&series.name]).collect()))
+    Ok(known_ids.unwrap_or_else(|| all.iter().map(|series| ids[&series.name]).collect()))
 }
 
 /// Chunks by their series, in order.
-type Chunks = HashMap<i64, Vec<Packed>>;
+type Chunks = HashMap<i64, Vec<PackedChunk>>;
 
 /// Reads the chunks that are merged.
-async fn merged_chunks(
+async fn load_chunks_to_merge(
     transaction: &mut Transaction<'_>,
-    all: &[(i64, &OpenSeries)],
+    all: &[(i64, &SeriesAppend)],
 ) -> Result<Chunks, sqlx::Error> {
     let mut chunks = Chunks::new();
     let open: Vec<(i64, u64)> = all
         .iter()
         .filter_map(|(id, series)| {
-            let from = series.merged_from()?;
-            (from < series.before()).then_some((*id, from))
+            let from = series.merge_start()?;
+            (from < series.old_len()).then_some((*id, from))
         })
         .collect();
     if open.is_empty() {
@@ -248,17 +248,17 @@ struct Chunk {
 
 /// Joins new points with those of the chunks from `reopened` on, and cuts them into chunks. Answers with the first point of
 /// these.
-fn add(
+fn rechunk(
     is_shared: bool,
     series_id: i64,
-    series: &OpenSeries,
+    series: &SeriesAppend,
     reopened: u64,
-    open: &[Packed],
+    open: &[PackedChunk],
     new: &mut Vec<Chunk>,
 ) -> u64 {
-    let (before, after) = (series.before(), series.after());
+    let (before, after) = (series.old_len(), series.new_len());
     let mut points = Vec::with_capacity((after - reopened) as usize);
-    let mut first = join(open, reopened, before, &mut points);
+    let mut first = decode_intact(open, reopened, before, &mut points);
     if first > reopened {
         tracing::error!(
             metric = series.name,
@@ -271,19 +271,19 @@ fn add(
     points.extend_from_slice(&series.points);
     let pack = match is_shared {
         true => pack,
-        false => pack_summed,
+        false => pack_with_checksum,
     };
     let (mut rest, begin): (&[Point], u64) = (&points, first);
     while !rest.is_empty() {
         let count = chunk_length(first, rest.len() as u64) as usize;
-        let (chunk, behind) = rest.split_at(count);
+        let (chunk, tail) = rest.split_at(count);
         new.push(Chunk {
             series_id,
             first_point: first,
             packed: pack(chunk),
         });
         first += count as u64;
-        rest = behind;
+        rest = tail;
     }
     begin
 }
@@ -294,14 +294,14 @@ async fn store_chunks(
 ) -> Result<(), sqlx::Error> {
     let mut chunks = chunks.into_iter().peekable();
     while chunks.peek().is_some() {
-        let some: Vec<Chunk> = chunks.by_ref().take(AT_ONCE).collect();
+        let batch: Vec<Chunk> = chunks.by_ref().take(BATCH_SIZE).collect();
         let sql = format!(
             "INSERT INTO chunk (series_id, first_point, packed) VALUES {} \
              ON CONFLICT (series_id, first_point) DO UPDATE SET packed = excluded.packed",
-            transaction.rows(some.len(), 3)
+            transaction.rows(batch.len(), 3)
         );
         let mut statement = transaction.query(AssertSqlSafe(sql));
-        for chunk in some {
+        for chunk in batch {
             statement = statement
                 .bind(chunk.series_id)
                 .bind(chunk.first_point as i64)
@@ -314,7 +314,7 @@ async fn store_chunks(
 
 /// Reads chunks that lie between two points of a series, and answers from where on it could: a damaged one stays as
 /// it is, with all before it, so that what is recorded from now on is not refused for what the disk did to it.
-fn join(chunks: &[Packed], from: u64, to: u64, points: &mut Vec<Point>) -> u64 {
+fn decode_intact(chunks: &[PackedChunk], from: u64, to: u64, points: &mut Vec<Point>) -> u64 {
     let mut first = from;
     let ends = chunks.iter().skip(1).map(|(begin, _)| *begin as u64);
     for ((_, packed), end) in chunks.iter().zip(ends.chain([to])) {
@@ -331,18 +331,18 @@ fn join(chunks: &[Packed], from: u64, to: u64, points: &mut Vec<Point>) -> u64 {
 }
 
 /// Points of the chunk that begins at `first` when `left` points are there for it and those behind.
-fn chunk_length(first: u64, left: u64) -> u64 {
-    let room = CHUNK_POINTS - first % CHUNK_POINTS;
-    if left >= room {
-        return room;
+fn chunk_length(first: u64, remaining: u64) -> u64 {
+    let capacity = CHUNK_POINTS - first % CHUNK_POINTS;
+    if remaining >= capacity {
+        return capacity;
     }
     // Between two multiples a chunk may begin anywhere.
     if !first.is_multiple_of(SMALL_POINTS) {
-        return left.min(SMALL_POINTS - first % SMALL_POINTS);
+        return remaining.min(SMALL_POINTS - first % SMALL_POINTS);
     }
     // Not enough for a full one: whole small chunks' worth in one piece, then the open end.
-    let sealed = left - left % SMALL_POINTS;
-    if sealed > 0 { sealed } else { left }
+    let aligned = remaining - remaining % SMALL_POINTS;
+    if aligned > 0 { aligned } else { remaining }
 }
 
 #[cfg(test)]
@@ -350,7 +350,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_end_where_full_and_small_ones_must() {
+    fn chunk_lengths_align_to_full_and_small_boundaries() {
         assert_eq!(chunk_length(0, 1), 1);
         assert_eq!(chunk_length(0, SMALL_POINTS), SMALL_POINTS);
         assert_eq!(chunk_length(0, 3000), 2816);

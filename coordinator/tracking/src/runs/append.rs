@@ -3,10 +3,10 @@
 use super::{details, outputs, visibility};
 use crate::database::{Transaction, column};
 use crate::error::TrackingError;
-use crate::journal::{Body, Readings, Record};
-use crate::metrics::series::{self, OpenSeries};
-use crate::registry::{Version, store_version};
-use crate::views::{Appended, Author, Past};
+use crate::journal::{Body, PointBatch, Record};
+use crate::metrics::series::{self, SeriesAppend};
+use crate::registry::{VersionInsert, store_version};
+use crate::views::{AppendResult, AttemptFence, Author};
 use crate::{MAX_KEYS_PER_RUN, checkpoints};
 use platform_spec::tracking::Artifact;
 use serde_json::json;
@@ -22,9 +22,9 @@ pub(crate) async fn store(
     author: &Author,
     writer: &str,
     records: Vec<Record>,
-    past: Past,
-) -> Result<Result<Appended, TrackingError>, sqlx::Error> {
-    let mut target = Target {
+    past: AttemptFence,
+) -> Result<Result<AppendResult, TrackingError>, sqlx::Error> {
+    let mut appender = Appender {
         transaction,
         run_id: 0,
         run,
@@ -35,11 +35,11 @@ pub(crate) async fn store(
         is_superseded: past.is_superseded && !run.contains('.'),
         results: Vec::new(),
     };
-    target.append(author, records).await
+    appender.append(author, records).await
 }
 
 /// One call being stored: where to, and what its records answered.
-struct Target<'a, 'c> {
+struct Appender<'a, 'c> {
     transaction: &'a mut Transaction<'c>,
     run_id: i64,
     run: &'a str,
@@ -50,19 +50,19 @@ struct Target<'a, 'c> {
     results: Vec<String>,
 }
 
-impl Target<'_, '_> {
+impl Appender<'_, '_> {
     async fn append(
         &mut self,
         author: &Author,
         records: Vec<Record>,
-    ) -> Result<Result<Appended, TrackingError>, sqlx::Error> {
-        let known: Option<(i64,)> = self
+    ) -> Result<Result<AppendResult, TrackingError>, sqlx::Error> {
+        let existing: Option<(i64,)> = self
             .transaction
             .query("SELECT id FROM tracked_run WHERE run = $1")
             .bind(self.run)
             .fetch_optional()
             .await?;
-        let (stored,): (i64,) = match known {
+        let (stored,): (i64,) = match existing {
             Some((run_id,)) => self
                 .transaction
                 .query("SELECT watermark FROM journal_writer WHERE run_id = $1 AND writer = $2")
@@ -74,7 +74,7 @@ impl Target<'_, '_> {
             None => (0,),
         };
         let before = stored as u64;
-        let watermark = match follow(before, &records) {
+        let watermark = match next_watermark(before, &records) {
             Ok(watermark) => watermark,
             Err(given) => {
                 return Ok(Err(TrackingError::Gap {
@@ -84,12 +84,12 @@ impl Target<'_, '_> {
                 }));
             }
         };
-        if let Some((run_id,)) = known {
+        if let Some((run_id,)) = existing {
             self.run_id = run_id;
-            self.answer_again(before, &records).await?;
+            self.load_results(before, &records).await?;
         }
         if watermark > before {
-            if known.is_none() {
+            if existing.is_none() {
                 (self.run_id,) = self
                     .transaction
                     .query(
@@ -114,19 +114,19 @@ impl Target<'_, '_> {
                 .execute()
                 .await?;
         }
-        Ok(Ok(Appended {
+        Ok(Ok(AppendResult {
             watermark,
             results: std::mem::take(&mut self.results),
         }))
     }
 
     /// Answers that records at or below the watermark were given when they were stored.
-    async fn answer_again(&mut self, before: u64, records: &[Record]) -> Result<(), sqlx::Error> {
-        let again = records
+    async fn load_results(&mut self, before: u64, records: &[Record]) -> Result<(), sqlx::Error> {
+        let resent = records
             .iter()
             .map(|record| record.sequence)
             .filter(|&sequence| sequence <= before);
-        let (Some(first), Some(last)) = (again.clone().min(), again.max()) else {
+        let (Some(first), Some(last)) = (resent.clone().min(), resent.max()) else {
             return Ok(());
         };
         let results: Vec<(String,)> = self
@@ -147,8 +147,8 @@ impl Target<'_, '_> {
 
     async fn store(&mut self, before: u64, records: Vec<Record>) -> Result<(), sqlx::Error> {
         // Points of the whole call are gathered by metric, so that each series is touched once.
-        let mut gathered = Gathered::default();
-        let mut taken = before;
+        let mut buffer = PointBuffer::default();
+        let mut position = before;
         let mut is_late = self.until_us.is_some() && self.was_late(before).await?;
         for Record {
             sequence,
@@ -156,27 +156,31 @@ impl Target<'_, '_> {
             body,
         } in records
         {
-            if through <= taken {
+            if through <= position {
                 continue;
             }
             // Only what tells of lost records can begin below: the rest of it is new.
-            let sequence = sequence.max(taken + 1);
-            taken = through;
+            let sequence = sequence.max(position + 1);
+            position = through;
             let body = match self.until_us {
-                Some(until_us) => body.and_then(|body| body.until(until_us, &mut is_late)),
+                Some(until_us) => body.and_then(|body| body.truncate_at(until_us, &mut is_late)),
                 None => body,
             };
             match body {
-                Err(error) => self.answer(sequence, json!({ "error": error })).await?,
+                Err(error) => {
+                    self.save_result(sequence, json!({ "error": error }))
+                        .await?
+                }
                 Ok(Body::Points(readings)) => {
-                    if let Some(error) = self.gather(&mut gathered, readings).await? {
-                        self.answer(sequence, json!({ "error": error })).await?;
+                    if let Some(error) = self.buffer_points(&mut buffer, readings).await? {
+                        self.save_result(sequence, json!({ "error": error }))
+                            .await?;
                     }
                 }
                 Ok(body) => self.store_body(sequence, body).await?,
             }
         }
-        series::append(self.transaction, self.run_id, gathered.open).await
+        series::append(self.transaction, self.run_id, buffer.open).await
     }
 
     /// Whether the last record that was stored came too late: a record without a time is as late as the one before it.
@@ -196,76 +200,76 @@ impl Target<'_, '_> {
     }
 
     /// Puts points beside others of their metric; a new metric past the limit is left out and told of.
-    async fn gather(
+    async fn buffer_points(
         &mut self,
-        gathered: &mut Gathered,
-        readings: Readings,
+        buffer: &mut PointBuffer,
+        readings: PointBatch,
     ) -> Result<Option<String>, sqlx::Error> {
         let mut error = readings.error;
         let keys = readings.keys.iter().flatten();
-        let new = keys.filter(|key| !gathered.places.contains_key(*key));
-        let mut known = series::find(self.transaction, self.run_id, new).await?;
+        let new = keys.filter(|key| !buffer.slots.contains_key(*key));
+        let mut existing = series::find(self.transaction, self.run_id, new).await?;
         // For each name of the record, where its points go.
-        let mut places: Vec<Option<usize>> = Vec::with_capacity(readings.keys.len());
+        let mut slots: Vec<Option<usize>> = Vec::with_capacity(readings.keys.len());
         for key in readings.keys {
             let Some(key) = key else {
-                places.push(None);
+                slots.push(None);
                 continue;
             };
-            if let Some(&place) = gathered.places.get(&key) {
-                places.push(place);
+            if let Some(&slot) = buffer.slots.get(&key) {
+                slots.push(slot);
                 continue;
             }
-            let stored = known.remove(&key);
-            let fits = stored.is_some() || self.take_name(gathered).await?;
-            let place = fits.then_some(gathered.open.len());
+            let stored = existing.remove(&key);
+            let fits = stored.is_some() || self.reserve_metric(buffer).await?;
+            let slot = fits.then_some(buffer.open.len());
             if fits {
-                gathered.open.push(OpenSeries {
+                buffer.open.push(SeriesAppend {
                     name: key.clone(),
                     stored,
                     points: Vec::new(),
                     latest: None,
                 });
             }
-            gathered.places.insert(key, place);
-            places.push(place);
+            buffer.slots.insert(key, slot);
+            slots.push(slot);
         }
-        let mut left_out = 0_u64;
+        let mut dropped = 0_u64;
         for (key, point) in readings.points {
-            match places.get(key as usize).copied().flatten() {
-                Some(place) => gathered.open[place].points.push(point),
-                None => left_out += 1,
+            match slots.get(key as usize).copied().flatten() {
+                Some(slot) => buffer.open[slot].points.push(point),
+                None => dropped += 1,
             }
         }
-        if left_out > 0 && error.is_none() {
+        if dropped > 0 && error.is_none() {
             error = Some(format!(
-                "{left_out} points are of metrics past the {MAX_KEYS_PER_RUN} names a run may have, and were not stored"
+                "{dropped} points are of metrics past the {MAX_KEYS_PER_RUN} names a run may have, and were not stored"
             ));
         }
         Ok(error)
     }
 
     /// Whether the run may have one more metric.
-    async fn take_name(&mut self, gathered: &mut Gathered) -> Result<bool, sqlx::Error> {
-        let held = match gathered.names_held {
-            Some(held) => held,
+    async fn reserve_metric(&mut self, buffer: &mut PointBuffer) -> Result<bool, sqlx::Error> {
+        let count = match buffer.metric_count {
+            Some(count) => count,
             None => {
-                let (held,): (i64,) = self
+                let (count,): (i64,) = self
                     .transaction
                     .query("SELECT COUNT(*) FROM series WHERE run_id = $1")
                     .bind(self.run_id)
                     .fetch_one()
                     .await?;
-                held as usize
+                count as usize
             }
         };
-        let fits = held < MAX_KEYS_PER_RUN;
-        gathered.names_held = Some(held + usize::from(fits));
+        let fits = count < MAX_KEYS_PER_RUN;
+        buffer.metric_count = Some(count + usize::from(fits));
         Ok(fits)
     }
 
     /// Remembers an answer, for this call and for the same record sent again.
-    async fn answer(
+    async fn save_result(
         &mut self,
         sequence: u64,
         mut result: serde_json::Value,
@@ -287,9 +291,9 @@ impl Target<'_, '_> {
 
     async fn store_body(&mut self, sequence: u64, body: Body) -> Result<(), sqlx::Error> {
         let opens = matches!(body, Body::Open { .. });
-        let opens_again = opens && self.is_superseded && self.is_opened().await?;
+        let reopens = opens && self.is_superseded && self.is_opened().await?;
         match body {
-            Body::Open { tags, .. } if opens_again => self.store_tags(tags).await,
+            Body::Open { tags, .. } if reopens => self.store_tags(tags).await,
             // Where the run stands is for the later attempt to say.
             Body::Close { .. } | Body::Progress { .. } if self.is_superseded => Ok(()),
             Body::Open {
@@ -469,7 +473,7 @@ impl Target<'_, '_> {
         files: &[Artifact],
         version: Option<u64>,
     ) -> Result<(), sqlx::Error> {
-        let new = Version {
+        let new = VersionInsert {
             run_id: self.run_id,
             tenant: self.tenant,
             name,
@@ -481,10 +485,10 @@ impl Target<'_, '_> {
         };
         match store_version(self.transaction, new).await? {
             Ok(version) => {
-                self.answer(sequence, json!({ "model": name, "version": version }))
+                self.save_result(sequence, json!({ "model": name, "version": version }))
                     .await
             }
-            Err(error) => self.answer(sequence, json!({ "error": error })).await,
+            Err(error) => self.save_result(sequence, json!({ "error": error })).await,
         }
     }
 }
@@ -492,7 +496,7 @@ impl Target<'_, '_> {
 impl Body {
     /// What of it was recorded until then, by the times in it. One without any time is taken as long as nothing before
     /// it `is_late`.
-    fn until(self, until_us: u64, is_late: &mut bool) -> Result<Self, String> {
+    fn truncate_at(self, until_us: u64, is_late: &mut bool) -> Result<Self, String> {
         if *is_late {
             return Err(LATE.to_owned());
         }
@@ -528,7 +532,7 @@ impl Body {
 }
 
 /// The watermark after these records, or the first sequence that does not follow.
-fn follow(before: u64, records: &[Record]) -> Result<u64, u64> {
+fn next_watermark(before: u64, records: &[Record]) -> Result<u64, u64> {
     let mut watermark = before;
     for record in records {
         if record.sequence > watermark + 1 {
@@ -541,10 +545,10 @@ fn follow(before: u64, records: &[Record]) -> Result<u64, u64> {
 
 /// Points of one call, by metric.
 #[derive(Default)]
-struct Gathered {
-    open: Vec<OpenSeries>,
+struct PointBuffer {
+    open: Vec<SeriesAppend>,
     /// Where each name's points go; `None` for one past the limit.
-    places: HashMap<String, Option<usize>>,
+    slots: HashMap<String, Option<usize>>,
     /// Names the run has, those of this call included; asked for at the first new one.
-    names_held: Option<usize>,
+    metric_count: Option<usize>,
 }

@@ -49,11 +49,11 @@ pub(crate) async fn add_provenance(
     run: &str,
     mut new: Provenance,
 ) -> Result<(), sqlx::Error> {
-    let known: Provenance = documents::load(transaction, PROVENANCE, run).await?;
-    new.git = known.git.or(new.git);
-    new.packages.extend(known.packages);
-    if !known.pins.is_empty() {
-        new.pins = known.pins;
+    let stored: Provenance = documents::load(transaction, PROVENANCE, run).await?;
+    new.git = stored.git.or(new.git);
+    new.packages.extend(stored.packages);
+    if !stored.pins.is_empty() {
+        new.pins = stored.pins;
     }
     documents::save(transaction, PROVENANCE, run, &new).await
 }
@@ -63,10 +63,10 @@ pub(crate) async fn add_failure(
     run: &str,
     new: RankFailure,
 ) -> Result<(), sqlx::Error> {
-    let known: Option<RankFailure> = documents::load(transaction, FIRST_FAILURE, run).await?;
+    let stored: Option<RankFailure> = documents::load(transaction, FIRST_FAILURE, run).await?;
     // A cause goes before its effects even if the nodes' clocks say otherwise.
     let order =
         |failure: &RankFailure| (Reverse(failure.attempt), failure.secondary, failure.at_us);
-    let first = known.into_iter().chain([new]).min_by_key(order);
+    let first = stored.into_iter().chain([new]).min_by_key(order);
     documents::save(transaction, FIRST_FAILURE, run, &first).await
 }

@@ -6,10 +6,10 @@ use crate::database::{Transaction, column, placeholders};
 use crate::documents::now_us;
 use crate::error::TrackingError;
 use crate::limits::MAX_KEYS_PER_RUN;
-use crate::metrics::series::{self, OpenSeries};
+use crate::metrics::series::{self, SeriesAppend};
 use crate::names::{check_key, is_tracked_run};
 use crate::store::Tracking;
-use crate::store::change::Outcome;
+use crate::store::change::ChangeResult;
 use crate::views::{Author, RunSummary, param_text};
 use platform_spec::check_path;
 use platform_spec::tracking::{Artifact, Point};
@@ -18,11 +18,11 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// MLflow's tags for what a run has of its own here.
-const NAME: &str = "mlflow.runName";
-const PARENT: &str = "mlflow.parentRunId";
+const RUN_NAME_TAG: &str = "mlflow.runName";
+const PARENT_RUN_TAG: &str = "mlflow.parentRunId";
 
 /// Stored points with which those of a call are compared, where they are not newer than all of them: some milliseconds.
-const COMPARED_POINTS: u64 = 100_000;
+const DEDUP_WINDOW_POINTS: u64 = 100_000;
 
 /// A run that a client begins.
 #[derive(Debug, Clone, PartialEq)]
@@ -49,7 +49,7 @@ pub struct NewRun {
 
 /// What becomes of a run. What is absent stays.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct RunChange {
+pub struct RunUpdate {
     /// `running`, `scheduled`, `finished`, `failed` or `killed`.
     pub status: Option<String>,
     /// When it ended.
@@ -72,44 +72,44 @@ pub struct Batch {
 }
 
 /// A run that may be changed.
-struct Target {
+struct WritableRun {
     id: i64,
 }
 
-impl Target {
+impl WritableRun {
     async fn find(
         transaction: &mut Transaction<'_>,
         run: &str,
-        may_be_deleted: bool,
-    ) -> Outcome<Self> {
+        allow_deleted: bool,
+    ) -> ChangeResult<Self> {
         let found = reads::summary(transaction, run).await?;
-        Ok(Self::of(run, found, may_be_deleted))
+        Ok(Self::from_summary(run, found, allow_deleted))
     }
 
-    fn of(
+    fn from_summary(
         run: &str,
         found: Option<(i64, RunSummary)>,
-        may_be_deleted: bool,
+        allow_deleted: bool,
     ) -> Result<Self, TrackingError> {
         match found {
-            None => Err(TrackingError::Missing(format!(
+            None => Err(TrackingError::NotFound(format!(
                 "run {run:?} does not exist"
             ))),
-            Some((_, found)) if found.is_deleted && !may_be_deleted => Err(TrackingError::Invalid(
+            Some((_, found)) if found.is_deleted && !allow_deleted => Err(TrackingError::Invalid(
                 format!("run {run} is deleted; restore it to change it"),
             )),
             Some((id, _)) => Ok(Self { id }),
         }
     }
 
-    async fn store(&self, transaction: &mut Transaction<'_>, batch: Batch) -> Outcome<()> {
+    async fn store(&self, transaction: &mut Transaction<'_>, batch: Batch) -> ChangeResult<()> {
         let params = match self.new_params(transaction, batch.params).await? {
             Ok(params) => params,
-            Err(refused) => return Ok(Err(refused)),
+            Err(error) => return Ok(Err(error)),
         };
         let metrics = match self.new_points(transaction, batch.metrics).await? {
             Ok(metrics) => metrics,
-            Err(refused) => return Ok(Err(refused)),
+            Err(error) => return Ok(Err(error)),
         };
         self.store_params(transaction, params).await?;
         for (name, value) in batch.tags {
@@ -127,8 +127,8 @@ impl Target {
     ) -> Result<(), sqlx::Error> {
         let statement = match name {
             visibility::TAG => return visibility::set(transaction, self.id, value).await,
-            NAME => transaction.query("UPDATE tracked_run SET name = $2 WHERE id = $1"),
-            PARENT if is_tracked_run(value) => {
+            RUN_NAME_TAG => transaction.query("UPDATE tracked_run SET name = $2 WHERE id = $1"),
+            PARENT_RUN_TAG if is_tracked_run(value) => {
                 transaction.query("UPDATE tracked_run SET parent = $2 WHERE id = $1")
             }
             name => {
@@ -148,7 +148,7 @@ impl Target {
         &self,
         transaction: &mut Transaction<'_>,
         params: Vec<(String, String)>,
-    ) -> Outcome<BTreeMap<String, String>> {
+    ) -> ChangeResult<BTreeMap<String, String>> {
         let mut new = BTreeMap::new();
         if params.is_empty() {
             return Ok(Ok(new));
@@ -168,9 +168,9 @@ impl Target {
             .collect();
         for (name, value) in params {
             match stored.get(&name).or(new.get(&name)) {
-                Some(known) if *known != value => {
+                Some(existing) if *existing != value => {
                     return Ok(Err(TrackingError::Invalid(format!(
-                        "parameter {name:?} is {known:?} already, and parameters do not change; log {value:?} under \
+                        "parameter {name:?} is {existing:?} already, and parameters do not change; log {value:?} under \
                          another name, or as a tag"
                     ))));
                 }
@@ -206,7 +206,7 @@ impl Target {
         &self,
         transaction: &mut Transaction<'_>,
         metrics: Vec<(String, Point)>,
-    ) -> Outcome<Vec<OpenSeries>> {
+    ) -> ChangeResult<Vec<SeriesAppend>> {
         let mut by_name: BTreeMap<String, Vec<Point>> = BTreeMap::new();
         for (name, point) in metrics {
             by_name.entry(name).or_default().push(point);
@@ -216,21 +216,22 @@ impl Target {
         for (name, mut points) in by_name {
             let stored = found.remove(&name);
             // A point behind the newest one cannot be there yet.
-            let is_behind = |point: &Point| {
+            let is_newer = |point: &Point| {
                 let stored = stored.as_ref();
-                stored.is_none_or(|stored| place(point, &stored.latest) == Ordering::Greater)
+                stored
+                    .is_none_or(|stored| compare_points(point, &stored.latest) == Ordering::Greater)
             };
-            let mut known = HashSet::new();
-            if let Some(stored) = stored.as_ref().filter(|_| !points.iter().all(is_behind)) {
-                let last = series::last_points(transaction, stored, COMPARED_POINTS).await?;
-                known.extend(last.iter().map(bits));
+            let mut seen = HashSet::new();
+            if let Some(stored) = stored.as_ref().filter(|_| !points.iter().all(is_newer)) {
+                let last = series::last_points(transaction, stored, DEDUP_WINDOW_POINTS).await?;
+                seen.extend(last.iter().map(dedup_key));
             }
-            points.retain(|point| known.insert(bits(point)));
+            points.retain(|point| seen.insert(dedup_key(point)));
             let newest = points
                 .iter()
                 .chain(stored.as_ref().map(|stored| &stored.latest));
-            let latest = newest.copied().max_by(place);
-            all.push(OpenSeries {
+            let latest = newest.copied().max_by(compare_points);
+            all.push(SeriesAppend {
                 name,
                 stored,
                 points,
@@ -240,10 +241,10 @@ impl Target {
         let new = all.iter().filter(|series| series.stored.is_none()).count();
         if new > 0 {
             let query = transaction.query("SELECT COUNT(*) FROM series WHERE run_id = $1");
-            let (held,): (i64,) = query.bind(self.id).fetch_one().await?;
-            if held as usize + new > MAX_KEYS_PER_RUN {
+            let (stored_count,): (i64,) = query.bind(self.id).fetch_one().await?;
+            if stored_count as usize + new > MAX_KEYS_PER_RUN {
                 return Ok(Err(TrackingError::Invalid(format!(
-                    "the run has {held} metrics, and this would add {new}; allowed are {MAX_KEYS_PER_RUN}"
+                    "the run has {stored_count} metrics, and this would add {new}; allowed are {MAX_KEYS_PER_RUN}"
                 ))));
             }
         }
@@ -252,14 +253,14 @@ impl Target {
 }
 
 /// Which of two points is the newer one.
-fn place(one: &Point, other: &Point) -> Ordering {
-    let at = |point: &Point| (point.step, point.time_us);
-    at(one)
-        .cmp(&at(other))
+fn compare_points(one: &Point, other: &Point) -> Ordering {
+    let key = |point: &Point| (point.step, point.time_us);
+    key(one)
+        .cmp(&key(other))
         .then_with(|| one.value.total_cmp(&other.value))
 }
 
-fn bits(point: &Point) -> (i64, u64, u64) {
+fn dedup_key(point: &Point) -> (i64, u64, u64) {
     (point.step, point.time_us, point.value.to_bits())
 }
 
@@ -282,16 +283,16 @@ impl Tracking {
     /// What the database says.
     pub async fn create_run(&self, run: NewRun) -> Result<(), TrackingError> {
         if !is_tracked_run(&run.run) {
-            let why = format!("run {:?} is not the id of a run", run.run);
-            return Err(TrackingError::Invalid(why));
+            let reason = format!("run {:?} is not the id of a run", run.run);
+            return Err(TrackingError::Invalid(reason));
         }
         self.change(run.run.clone(), move |transaction| {
             Box::pin(async move {
                 let query = transaction.query("SELECT id, status FROM tracked_run WHERE run = $1");
-                let known: Option<(i64, String)> = query.bind(&run.run).fetch_optional().await?;
-                if known.is_some_and(|(_, status)| status != "unknown") {
-                    let why = format!("run {} has begun already", run.run);
-                    return Ok(Err(TrackingError::Exists(why)));
+                let existing: Option<(i64, String)> = query.bind(&run.run).fetch_optional().await?;
+                if existing.is_some_and(|(_, status)| status != "unknown") {
+                    let reason = format!("run {} has begun already", run.run);
+                    return Ok(Err(TrackingError::Exists(reason)));
                 }
                 // A run of the platform is known by what its node has measured.
                 let (id,): (i64,) = transaction
@@ -316,7 +317,7 @@ impl Tracking {
                     .await?;
 visibility::set_default(transaction, id, run.parent.as_deref()).await?;
                 for (name, value) in &run.tags {
-                    Target { id }.set_tag(transaction, name, value).await?;
+                    WritableRun { id }.set_tag(transaction, name, value).await?;
                 }
                 Ok(Ok(()))
             })
@@ -329,14 +330,14 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
     /// # Errors
     ///
     /// [`TrackingError::Missing`], or what the database says.
-    pub async fn update_run(&self, run: &str, change: RunChange) -> Result<(), TrackingError> {
+    pub async fn update_run(&self, run: &str, change: RunUpdate) -> Result<(), TrackingError> {
         let name = run.to_owned();
         self.change(run, move |transaction| {
             Box::pin(async move {
-                let may_be_deleted = change.is_deleted.is_some();
-                let target = match Target::find(transaction, &name, may_be_deleted).await? {
+                let allow_deleted = change.is_deleted.is_some();
+                let target = match WritableRun::find(transaction, &name, allow_deleted).await? {
                     Ok(target) => target,
-                    Err(refused) => return Ok(Err(refused)),
+                    Err(error) => return Ok(Err(error)),
                 };
                 let deleted_us = match change.is_deleted {
                     Some(true) => "COALESCE(deleted_us, $5)",
@@ -363,7 +364,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
     /// # Errors
     ///
     /// The database failed.
-    pub async fn first_runs_of(
+    pub async fn first_run_per_user(
         &self,
         experiment: &str,
         with_deleted: bool,
@@ -384,7 +385,7 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
     /// # Errors
     ///
     /// What the database says.
-    pub async fn delete_runs_of(
+    pub async fn set_experiment_runs_deleted(
         &self,
         experiment: &str,
         at_us: u64,
@@ -428,19 +429,19 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         &self,
         run: &str,
         batch: Batch,
-        permit: impl FnOnce(Option<&RunSummary>) -> Result<(), E> + Send + 'static,
+        authorize: impl FnOnce(Option<&RunSummary>) -> Result<(), E> + Send + 'static,
     ) -> Result<(), E> {
         batch.check().map_err(TrackingError::Invalid)?;
         let name = run.to_owned();
         self.change(run, move |transaction| {
             Box::pin(async move {
                 let found = reads::summary(transaction, &name).await?;
-                if let Err(refused) = permit(found.as_ref().map(|(_, summary)| summary)) {
-                    return Ok(Ok(Err(refused)));
+                if let Err(error) = authorize(found.as_ref().map(|(_, summary)| summary)) {
+                    return Ok(Ok(Err(error)));
                 }
-                let stored = match Target::of(&name, found, false) {
+                let stored = match WritableRun::from_summary(&name, found, false) {
                     Ok(target) => target.store(transaction, batch).await?,
-                    Err(refused) => Err(refused),
+                    Err(error) => Err(error),
                 };
                 Ok(stored.map(Ok))
             })
@@ -457,15 +458,15 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         let (name, tag) = (run.to_owned(), tag.to_owned());
         self.change(run, move |transaction| {
             Box::pin(async move {
-                let target = match Target::find(transaction, &name, false).await? {
+                let target = match WritableRun::find(transaction, &name, false).await? {
                     Ok(target) => target,
-                    Err(refused) => return Ok(Err(refused)),
+                    Err(error) => return Ok(Err(error)),
                 };
                 let statement = transaction
                     .query("DELETE FROM run_tag WHERE run_id = $1 AND name = $2 RETURNING name");
                 let statement = statement.bind(target.id).bind(&tag);
                 let removed: Option<(String,)> = statement.fetch_optional().await?;
-                let missing = || TrackingError::Missing(format!("run {name} has no tag {tag:?}"));
+                let missing = || TrackingError::NotFound(format!("run {name} has no tag {tag:?}"));
                 Ok(removed.map(drop).ok_or_else(missing))
             })
         })
@@ -477,14 +478,14 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
     /// # Errors
     ///
     /// The run is missing, the path is not allowed, or what the database says.
-    pub async fn keep_artifact(&self, run: &str, file: Artifact) -> Result<(), TrackingError> {
+    pub async fn put_artifact(&self, run: &str, file: Artifact) -> Result<(), TrackingError> {
         check_path(&file.path).map_err(TrackingError::Invalid)?;
         let name = run.to_owned();
         self.change(run, move |transaction| {
             Box::pin(async move {
-                let target = match Target::find(transaction, &name, false).await? {
+                let target = match WritableRun::find(transaction, &name, false).await? {
                     Ok(target) => target,
-                    Err(refused) => return Ok(Err(refused)),
+                    Err(error) => return Ok(Err(error)),
                 };
                 let statement = transaction.query(
                     "INSERT INTO artifact (run_id, path, sha256, size_bytes) VALUES ($1, $2, $3, $4) \
@@ -512,9 +513,9 @@ visibility::set_default(transaction, id, run.parent.as_deref()).await?;
         let name = run.to_owned();
         self.change(run, move |transaction| {
             Box::pin(async move {
-                let target = match Target::find(transaction, &name, false).await? {
+                let target = match WritableRun::find(transaction, &name, false).await? {
                     Ok(target) => target,
-                    Err(refused) => return Ok(Err(refused)),
+                    Err(error) => return Ok(Err(error)),
                 };
                 for path in paths {
                     let statement =

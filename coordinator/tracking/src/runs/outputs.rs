@@ -27,14 +27,14 @@ pub(crate) async fn set_report(
     report: OutputReport,
 ) -> Result<(), sqlx::Error> {
     let mut all = reports(transaction, run).await?;
-    match all.binary_search_by_key(&(report.attempt, report.member), |known| {
-        (known.attempt, known.member)
+    match all.binary_search_by_key(&(report.attempt, report.member), |existing| {
+        (existing.attempt, existing.member)
     }) {
-        Ok(at) if report.groups.is_empty() => {
-            all[at].error = report.error.filter(|_| all[at].has_files_over_limit())
+        Ok(index) if report.groups.is_empty() => {
+            all[index].error = report.error.filter(|_| all[index].has_files_over_limit())
         }
-        Ok(at) => all[at] = report,
-        Err(at) => all.insert(at, report),
+        Ok(index) => all[index] = report,
+        Err(index) => all.insert(index, report),
     }
     documents::save(transaction, REPORTS, run, &all).await
 }
@@ -50,15 +50,15 @@ pub(crate) async fn add(
     for file in files {
         let query = transaction
             .query("SELECT sha256, size_bytes FROM artifact WHERE run_id = $1 AND path = $2");
-        let known: Option<(String, i64)> =
+        let existing: Option<(String, i64)> =
             query.bind(run_id).bind(&file.path).fetch_optional().await?;
-        if let Some((sha256, size_bytes)) = known {
-            let aside = |attempt: u32| format!("attempt-{attempt}/{}", file.path);
+        if let Some((sha256, size_bytes)) = existing {
+            let attempt_path = |attempt: u32| format!("attempt-{attempt}/{}", file.path);
             match origins.get(&file.path) {
                 _ if sha256 == file.sha256 => continue,
                 Some((earlier, output)) if *earlier < attempt && *output == sha256 => {
                     let old = Artifact {
-                        path: aside(*earlier),
+                        path: attempt_path(*earlier),
                         sha256,
                         size_bytes: size_bytes as u64,
                     };
@@ -69,7 +69,7 @@ pub(crate) async fn add(
                         transaction,
                         run_id,
                         &Artifact {
-                            path: aside(attempt),
+                            path: attempt_path(attempt),
                             ..file
                         },
                     )

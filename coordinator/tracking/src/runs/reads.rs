@@ -1,11 +1,11 @@
 //! Reads of what is tracked: runs, their newest metrics, series, models.
 
-use crate::checkpoints::curve::Superseded;
+use crate::checkpoints::curve::SupersededPoints;
 use crate::database::{Transaction, Value, column, record};
 use crate::error::TrackingError;
-use crate::metrics::points::{CHUNK_POINTS, Thinner, unpack};
+use crate::metrics::points::{CHUNK_POINTS, Downsampler, unpack};
 use crate::store::Tracking;
-use crate::views::{Latest, Referrer, RegisteredModel, RunSummary, Series, TrackedRun};
+use crate::views::{BlobReferrer, LatestPoint, RegisteredModel, RunSummary, Series, TrackedRun};
 use crate::{MAX_SERIES_POINTS, checkpoints};
 use futures::TryStreamExt;
 use platform_spec::tracking::{Artifact, ModelVersion, Point, Progress};
@@ -13,7 +13,7 @@ use sqlx::AssertSqlSafe;
 use std::collections::{BTreeMap, HashMap};
 
 /// Runs whose records are read by one statement.
-const FILLED_AT_ONCE: usize = 1_000;
+const LOAD_BATCH_SIZE: usize = 1_000;
 
 /// The beginning of a statement that reads `tracked_run r`.
 pub(crate) const RUN_COLUMNS: &str = "SELECT r.id, r.run, r.user_name, r.tenant, r.name, r.parent, r.status, \
@@ -28,7 +28,7 @@ impl Tracking {
             return Ok(None);
         };
         let page = vec![(id, summary)];
-        let mut runs = fill(&mut snapshot, page, true).await?;
+        let mut runs = load_run_data(&mut snapshot, page, true).await?;
         let Some(run) = runs.pop() else {
             return Ok(None);
         };
@@ -46,7 +46,11 @@ impl Tracking {
     }
 
     /// Every run whose script has set a tag to a value.
-    pub async fn tagged(&self, key: &str, value: &str) -> Result<Vec<String>, TrackingError> {
+    pub async fn runs_with_tag(
+        &self,
+        key: &str,
+        value: &str,
+    ) -> Result<Vec<String>, TrackingError> {
         let statement = "SELECT r.run FROM run_tag t JOIN tracked_run r ON r.id = t.run_id \
                          WHERE t.name = $1 AND t.value = $2";
         let mut snapshot = self.read().await?;
@@ -60,7 +64,7 @@ impl Tracking {
     pub async fn latest(
         &self,
         run: &str,
-    ) -> Result<(BTreeMap<String, Latest>, Option<Progress>), TrackingError> {
+    ) -> Result<(BTreeMap<String, LatestPoint>, Option<Progress>), TrackingError> {
         let mut snapshot = self.read().await?;
         let row: Option<(i64, Option<i64>, Option<i64>)> = snapshot
             .query("SELECT id, progress_done, progress_total FROM tracked_run WHERE run = $1")
@@ -94,17 +98,17 @@ impl Tracking {
     pub async fn artifacts(&self, run: &str) -> Result<Vec<Artifact>, TrackingError> {
         let mut snapshot = self.read().await?;
         let query = snapshot.query("SELECT id FROM tracked_run WHERE run = $1");
-        let known: Option<(i64,)> = query.bind(run).fetch_optional().await?;
-        match known {
+        let row: Option<(i64,)> = query.bind(run).fetch_optional().await?;
+        match row {
             Some((id,)) => Ok(artifacts(&mut snapshot, id).await?),
             None => Ok(Vec::new()),
         }
     }
 
     /// Runs that keep this blob as an artifact, and those that registered a model that has it as a file.
-    pub async fn referrers(&self, sha256: &str) -> Result<Vec<Referrer>, TrackingError> {
+    pub async fn referrers(&self, sha256: &str) -> Result<Vec<BlobReferrer>, TrackingError> {
         let mut snapshot = self.read().await?;
-        let of_runs: Vec<(String, String, String, String)> = snapshot
+        let from_runs: Vec<(String, String, String, String)> = snapshot
             .query(
                 "SELECT DISTINCT r.run, r.user_name, r.tenant, COALESCE(r.visibility, '') FROM artifact a \
                  JOIN tracked_run r ON r.id = a.run_id WHERE a.sha256 = $1",
@@ -113,7 +117,7 @@ impl Tracking {
             .fetch_all()
             .await?;
         // Files of models are a text each: there are few models beside runs.
-        let of_models: Vec<(String, String, String, String)> = snapshot
+        let from_models: Vec<(String, String, String, String)> = snapshot
             .query(
                 "SELECT r.run, r.user_name, r.tenant, m.tenant FROM model_version v \
                  JOIN tracked_run r ON r.id = v.run_id JOIN model m ON m.name = v.name \
@@ -122,25 +126,25 @@ impl Tracking {
             .bind(&format!("%\"{sha256}\"%"))
             .fetch_all()
             .await?;
-        let of_runs = of_runs
+        let from_runs = from_runs
             .into_iter()
-            .map(|(run, user, tenant, visibility)| Referrer {
+            .map(|(run, user, tenant, visibility)| BlobReferrer {
                 is_shared: is_shared(Some(&visibility), ""),
                 run,
                 user,
                 tenant,
                 model_owner: None,
             });
-        let of_models = of_models
+        let from_models = from_models
             .into_iter()
-            .map(|(run, user, tenant, owner)| Referrer {
+            .map(|(run, user, tenant, owner)| BlobReferrer {
                 run,
                 user,
                 tenant,
                 model_owner: Some(owner),
                 is_shared: false,
             });
-        Ok(of_runs.chain(of_models).collect())
+        Ok(from_runs.chain(from_models).collect())
     }
 
     /// Points of one metric, at most `max_points` (and never above [`MAX_SERIES_POINTS`]). A longer
@@ -173,7 +177,7 @@ impl Tracking {
             key,
         };
         let resumes = checkpoints::load(&mut snapshot, run).await?.resumes;
-        let mut superseded = Superseded::new(key, &resumes);
+        let mut superseded = SupersededPoints::new(key, &resumes);
         let mut count = stored.count;
         if let Some(superseded) = &mut superseded {
             stored
@@ -185,19 +189,19 @@ impl Tracking {
                 })
                 .await?;
         }
-        let mut thinner = Thinner::new(count, max_points.min(MAX_SERIES_POINTS));
+        let mut downsampler = Downsampler::new(count, max_points.min(MAX_SERIES_POINTS));
         let push = |point| {
             if !superseded
                 .as_ref()
                 .is_some_and(|superseded| superseded.contains(point))
             {
-                thinner.push(point);
+                downsampler.push(point);
             }
         };
         stored.scan(&mut snapshot, push).await?;
         Ok(Some(Series {
             count,
-            points: thinner.finish(),
+            points: downsampler.finish(),
         }))
     }
 
@@ -234,12 +238,12 @@ impl Tracking {
         for (first, packed) in chunks {
             let mut chunk = Vec::new();
             unpack(&packed, &mut chunk).map_err(|error| {
-                let what =
+                let message =
                     format!("metric {key:?} of {run} cannot be read at point {first}: {error}");
-                TrackingError::Damaged(what)
+                TrackingError::Damaged(message)
             })?;
             let numbered = (first as u64..).zip(chunk);
-            let wanted = numbered.filter(|(at, _)| (skip..end).contains(at));
+            let wanted = numbered.filter(|(index, _)| (skip..end).contains(index));
             points.extend(wanted.map(|(_, point)| point));
         }
         Ok((points, total as u64))
@@ -265,7 +269,7 @@ impl Tracking {
     /// The tenant of a model and its last version; empty and 0: it is not registered.
     pub(crate) async fn last_version(&self, name: &str) -> Result<(String, u64), TrackingError> {
         let mut snapshot = self.read().await?;
-        let known: Option<(String, i64)> = snapshot
+        let row: Option<(String, i64)> = snapshot
             .query(
                 "SELECT m.tenant, COALESCE(MAX(v.version), 0) FROM model m \
                  LEFT JOIN model_version v ON v.name = m.name WHERE m.name = $1 GROUP BY m.tenant",
@@ -273,7 +277,7 @@ impl Tracking {
             .bind(name)
             .fetch_optional()
             .await?;
-        let (tenant, version) = known.unwrap_or_default();
+        let (tenant, version) = row.unwrap_or_default();
         Ok((tenant, version as u64))
     }
 
@@ -312,10 +316,10 @@ impl StoredSeries<'_> {
             run,
             key,
         } = *self;
-        let damaged = |at: u64, why: &str| {
+        let damaged = |index: u64, reason: &str| {
             TrackingError::Damaged(format!(
-                "metric {key:?} of {run} cannot be read whole: at point {at} of {count} its database is damaged on the \
-                 disk ({why}); its newest value and other metrics can be read. Restore the database from a backup to \
+                "metric {key:?} of {run} cannot be read whole: at point {index} of {count} its database is damaged on the \
+                 disk ({reason}); its newest value and other metrics can be read. Restore the database from a backup to \
                  have all of it"
             ))
         };
@@ -419,15 +423,15 @@ pub(crate) fn in_list(ids: impl Iterator<Item = i64>) -> String {
 }
 
 /// Adds to runs what they have recorded: tags, and `with_details` parameters and newest metrics, too.
-pub(crate) async fn fill(
+pub(crate) async fn load_run_data(
     snapshot: &mut Transaction<'_>,
     page: Vec<(i64, RunSummary)>,
     with_details: bool,
 ) -> Result<Vec<TrackedRun>, sqlx::Error> {
-    let mut places = HashMap::with_capacity(page.len());
+    let mut index_by_id = HashMap::with_capacity(page.len());
     let mut runs = Vec::with_capacity(page.len());
-    for (at, (id, summary)) in page.into_iter().enumerate() {
-        places.insert(id, at);
+    for (index, (id, summary)) in page.into_iter().enumerate() {
+        index_by_id.insert(id, index);
         runs.push(TrackedRun {
             summary,
             params: BTreeMap::new(),
@@ -437,32 +441,37 @@ pub(crate) async fn fill(
         });
     }
     // One row for each run: to hand over a row costs more than to find it.
-    let of_run = |table: &str, columns: &str| {
+    let subquery = |table: &str, columns: &str| {
         let list = snapshot.as_json(columns);
         format!("(SELECT {list} FROM {table} WHERE run_id = r.id)")
     };
-    let tags = of_run("run_tag", "name, value");
+    let tags = subquery("run_tag", "name, value");
     let details = match with_details {
         true => {
             let latest = "name, points, latest_step, latest_time_us, latest_bits";
-            let (params, metrics) = (of_run("run_param", "name, value"), of_run("series", latest));
+            let (params, metrics) = (
+                subquery("run_param", "name, value"),
+                subquery("series", latest),
+            );
             format!("{params}, {metrics}")
         }
         false => "'[]', '[]'".to_owned(),
     };
-    let ids: Vec<i64> = places.keys().copied().collect();
-    for ids in ids.chunks(FILLED_AT_ONCE) {
+    let ids: Vec<i64> = index_by_id.keys().copied().collect();
+    for ids in ids.chunks(LOAD_BATCH_SIZE) {
         let ids = in_list(ids.iter().copied());
         let sql = format!("SELECT r.id, {tags}, {details} FROM tracked_run r WHERE r.id IN {ids}");
-        let query = snapshot.query(AssertSqlSafe(sql)).once();
-        let rows: Vec<(i64, List, List, List)> = query.fetch_all().await?;
+        let query = snapshot.query(AssertSqlSafe(sql)).uncached();
+        let rows: Vec<(i64, JsonRows, JsonRows, JsonRows)> = query.fetch_all().await?;
         for (id, tags, params, metrics) in rows {
-            let run = &mut runs[places[&id]];
-            run.summary.tags.extend(rows_of::<(String, String)>(tags)?);
-            for (name, value) in rows_of::<(String, String)>(params)? {
+            let run = &mut runs[index_by_id[&id]];
+            run.summary
+                .tags
+                .extend(parse_rows::<(String, String)>(tags)?);
+            for (name, value) in parse_rows::<(String, String)>(params)? {
                 run.params.insert(name, json(&value)?);
             }
-            for (name, points, step, time_us, bits) in rows_of(metrics)? {
+            for (name, points, step, time_us, bits) in parse_rows(metrics)? {
                 run.metrics
                     .insert(name, newest(points, step, time_us, bits));
             }
@@ -472,14 +481,14 @@ pub(crate) async fn fill(
 }
 
 /// What [`Transaction::as_json`] makes of rows.
-type List = Option<String>;
+type JsonRows = Option<String>;
 
-fn rows_of<T: serde::de::DeserializeOwned>(list: List) -> Result<Vec<T>, sqlx::Error> {
+fn parse_rows<T: serde::de::DeserializeOwned>(list: JsonRows) -> Result<Vec<T>, sqlx::Error> {
     list.map_or(Ok(Vec::new()), |list| json(&list))
 }
 
-fn newest(points: i64, step: i64, time_us: i64, bits: i64) -> Latest {
-    Latest {
+fn newest(points: i64, step: i64, time_us: i64, bits: i64) -> LatestPoint {
+    LatestPoint {
         point: Point {
             step,
             time_us: time_us as u64,
@@ -492,7 +501,7 @@ fn newest(points: i64, step: i64, time_us: i64, bits: i64) -> Latest {
 async fn latest(
     snapshot: &mut Transaction<'_>,
     run_id: i64,
-) -> Result<BTreeMap<String, Latest>, sqlx::Error> {
+) -> Result<BTreeMap<String, LatestPoint>, sqlx::Error> {
     let rows: Vec<(String, i64, i64, i64, i64)> = snapshot
         .query(
             "SELECT name, points, latest_step, latest_time_us, latest_bits FROM series \

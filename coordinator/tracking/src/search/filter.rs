@@ -29,7 +29,7 @@ pub enum Field {
 
 /// Value of a field.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Cell<'a> {
+pub enum FieldValue<'a> {
     /// Number.
     Number(f64),
     /// Text.
@@ -38,7 +38,7 @@ pub enum Cell<'a> {
     AnyOf(Vec<Cow<'a, str>>),
 }
 
-impl<'a> Cell<'a> {
+impl<'a> FieldValue<'a> {
     /// A text.
     pub fn text(text: impl Into<Cow<'a, str>>) -> Self {
         Self::Text(text.into())
@@ -48,12 +48,12 @@ impl<'a> Cell<'a> {
 /// Something that is searched for.
 pub trait Entity {
     /// Value of a field. `None`: it has none.
-    fn cell(&self, field: &Field) -> Option<Cell<'_>>;
+    fn field_value(&self, field: &Field) -> Option<FieldValue<'_>>;
 }
 
 /// What the value of an attribute is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FieldType {
     /// Compared as a number.
     Number,
     /// Compared as text.
@@ -61,14 +61,14 @@ pub enum Kind {
     /// Text that may also be one of a list.
     Id,
     /// Text in whatever case.
-    Word,
+    Keyword,
 }
 
 /// What can be searched for in one kind of things.
 #[derive(Debug, Clone, Copy)]
 pub struct Grammar {
     /// Attributes: as they are written, as they are called here, and what they are.
-    pub attributes: &'static [(&'static str, &'static str, Kind)],
+    pub attributes: &'static [(&'static str, &'static str, FieldType)],
     /// Whether there are metrics.
     pub has_metrics: bool,
     /// Whether there are parameters.
@@ -80,44 +80,44 @@ pub struct Grammar {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Relation {
+pub(super) enum Operator {
     Equal,
-    Unequal,
+    NotEqual,
     Less,
-    AtMost,
+    LessOrEqual,
     Greater,
-    AtLeast,
+    GreaterOrEqual,
 }
 
-impl Relation {
+impl Operator {
     const ALL: [(&'static str, Self); 8] = [
-        ("<=", Self::AtMost),
-        (">=", Self::AtLeast),
-        ("!=", Self::Unequal),
-        ("<>", Self::Unequal),
+        ("<=", Self::LessOrEqual),
+        (">=", Self::GreaterOrEqual),
+        ("!=", Self::NotEqual),
+        ("<>", Self::NotEqual),
         ("==", Self::Equal),
         ("<", Self::Less),
         (">", Self::Greater),
         ("=", Self::Equal),
     ];
 
-    fn holds(self, order: Option<Ordering>) -> bool {
+    fn matches(self, order: Option<Ordering>) -> bool {
         match self {
             Self::Equal => order == Some(Ordering::Equal),
-            Self::Unequal => order != Some(Ordering::Equal),
+            Self::NotEqual => order != Some(Ordering::Equal),
             Self::Less => order == Some(Ordering::Less),
-            Self::AtMost => matches!(order, Some(Ordering::Less | Ordering::Equal)),
+            Self::LessOrEqual => matches!(order, Some(Ordering::Less | Ordering::Equal)),
             Self::Greater => order == Some(Ordering::Greater),
-            Self::AtLeast => matches!(order, Some(Ordering::Greater | Ordering::Equal)),
+            Self::GreaterOrEqual => matches!(order, Some(Ordering::Greater | Ordering::Equal)),
         }
     }
 }
 
 /// A number that is stored as text. The integer separates values above 2^53, such as seeds, that round to one float.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
-pub(super) struct Numeral(f64, i128);
+pub(super) struct NumericText(f64, i128);
 
-impl Numeral {
+impl NumericText {
     fn new(text: &str, rounded: f64) -> Self {
         Self(rounded, text.parse().unwrap_or(rounded as i128))
     }
@@ -128,14 +128,14 @@ impl Numeral {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Test {
-    Number(Relation, f64),
+pub(super) enum Predicate {
+    Number(Operator, f64),
     /// A text, such as a parameter, compared as a number.
-    Numeral(Relation, Numeral),
-    Text(Relation, String),
+    NumericText(Operator, NumericText),
+    Text(Operator, String),
     Like {
         pattern: String,
-        any_case: bool,
+        ignore_case: bool,
     },
     In {
         values: Vec<String>,
@@ -144,71 +144,71 @@ pub(super) enum Test {
     Present(bool),
 }
 
-impl Test {
-    fn holds(&self, cell: Option<Cell<'_>>) -> bool {
-        let cell = match (self, cell) {
-            (Self::Present(wanted), cell) => return cell.is_some() == *wanted,
+impl Predicate {
+    fn matches(&self, field_value: Option<FieldValue<'_>>) -> bool {
+        let field_value = match (self, field_value) {
+            (Self::Present(expected), field_value) => return field_value.is_some() == *expected,
             (_, None) => return false,
-            (_, Some(cell)) => cell,
+            (_, Some(field_value)) => field_value,
         };
-        match (self, cell) {
-            (Self::Number(relation, value), Cell::Number(found)) => {
-                relation.holds(found.partial_cmp(value))
+        match (self, field_value) {
+            (Self::Number(operator, value), FieldValue::Number(found)) => {
+                operator.matches(found.partial_cmp(value))
             }
-            (_, Cell::AnyOf(texts)) => texts.iter().any(|text| self.fits(text)),
-            (_, Cell::Text(text)) => self.fits(&text),
-            (_, Cell::Number(_)) => false,
+            (_, FieldValue::AnyOf(texts)) => texts.iter().any(|text| self.matches_text(text)),
+            (_, FieldValue::Text(text)) => self.matches_text(&text),
+            (_, FieldValue::Number(_)) => false,
         }
     }
 
-    fn fits(&self, text: &str) -> bool {
+    fn matches_text(&self, text: &str) -> bool {
         match self {
-            Self::Text(relation, value) => relation.holds(Some(text.cmp(value))),
-            Self::Like { pattern, any_case } if *any_case => {
-                is_like(&text.to_lowercase(), &pattern.to_lowercase())
-            }
-            Self::Like { pattern, .. } => is_like(text, pattern),
+            Self::Text(operator, value) => operator.matches(Some(text.cmp(value))),
+            Self::Like {
+                pattern,
+                ignore_case,
+            } if *ignore_case => matches_like(&text.to_lowercase(), &pattern.to_lowercase()),
+            Self::Like { pattern, .. } => matches_like(text, pattern),
             Self::In { values, is_in } => values.iter().any(|value| value == text) == *is_in,
-            Self::Numeral(relation, value) => {
-                Numeral::parse(text).is_some_and(|found| relation.holds(found.partial_cmp(value)))
-            }
+            Self::NumericText(operator, value) => NumericText::parse(text)
+                .is_some_and(|found| operator.matches(found.partial_cmp(value))),
             Self::Number(..) | Self::Present(_) => false,
         }
     }
 }
 
 /// Whether a text has the form of a pattern, in which `%` is any text and `_` any character.
-fn is_like(text: &str, pattern: &str) -> bool {
+fn matches_like(text: &str, pattern: &str) -> bool {
     let text: Vec<char> = text.chars().collect();
     let pattern: Vec<char> = pattern.chars().collect();
-    let (mut at, mut in_pattern) = (0, 0);
+    let (mut pos, mut pattern_pos) = (0, 0);
     // Where to go on after the last `%`, if what follows it does not fit here.
-    let mut again: Option<(usize, usize)> = None;
-    while at < text.len() {
-        match pattern.get(in_pattern) {
+    let mut backtrack: Option<(usize, usize)> = None;
+    while pos < text.len() {
+        match pattern.get(pattern_pos) {
             Some('%') => {
-                again = Some((at, in_pattern + 1));
-                in_pattern += 1;
+                backtrack = Some((pos, pattern_pos + 1));
+                pattern_pos += 1;
             }
-            Some(&wanted) if wanted == '_' || wanted == text[at] => {
-                at += 1;
-                in_pattern += 1;
+            Some(&expected) if expected == '_' || expected == text[pos] => {
+                pos += 1;
+                pattern_pos += 1;
             }
-            _ => match &mut again {
-                Some((from, behind)) => {
+            _ => match &mut backtrack {
+                Some((from, resume_at)) => {
                     *from += 1;
-                    (at, in_pattern) = (*from, *behind);
+                    (pos, pattern_pos) = (*from, *resume_at);
                 }
                 None => return false,
             },
         }
     }
-    pattern[in_pattern..].iter().all(|rest| *rest == '%')
+    pattern[pattern_pos..].iter().all(|rest| *rest == '%')
 }
 
 /// A filter: everything that fits all its comparisons. Without any it lets everything through.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Filter(Vec<(Field, Test)>);
+pub struct Filter(Vec<(Field, Predicate)>);
 
 impl Filter {
     /// Reads a filter.
@@ -217,39 +217,41 @@ impl Filter {
     ///
     /// What is wrong with it, with what is allowed.
     pub fn parse(text: &str, grammar: &Grammar) -> Result<Self, String> {
-        let mut reader = Reader::new(text);
-        let mut tests = Vec::new();
-        if reader.is_at_end() {
-            return Ok(Self(tests));
+        let mut parser = Parser::new(text);
+        let mut predicates = Vec::new();
+        if parser.is_at_end() {
+            return Ok(Self(predicates));
         }
         loop {
-            if tests.len() == MAX_COMPARISONS {
+            if predicates.len() == MAX_COMPARISONS {
                 return Err(format!(
                     "the filter has more than {MAX_COMPARISONS} comparisons; use fewer, or `in` with a list"
                 ));
             }
-            let parsed = reader.comparison(grammar);
-            tests.push(parsed.map_err(|why| format!("filter {text:?} cannot be read: {why}"))?);
-            if reader.is_at_end() {
-                return Ok(Self(tests));
+            let parsed = parser.comparison(grammar);
+            predicates.push(
+                parsed.map_err(|reason| format!("filter {text:?} cannot be read: {reason}"))?,
+            );
+            if parser.is_at_end() {
+                return Ok(Self(predicates));
             }
-            if !reader.takes_word("and") {
+            if !parser.eat_keyword("and") {
                 return Err(format!(
                     "filter {text:?} cannot be read: {:?} stands where `and` is expected; comparisons are joined by `and` \
                      alone, without parentheses",
-                    reader.rest()
+                    parser.rest()
                 ));
             }
         }
     }
 
     /// A filter for the runs with these ids.
-    pub fn of_runs(values: Vec<String>) -> Self {
-        let test = Test::In {
+    pub fn from_run_ids(values: Vec<String>) -> Self {
+        let predicate = Predicate::In {
             values,
             is_in: true,
         };
-        Self(vec![(Field::Attribute("run_id"), test)])
+        Self(vec![(Field::Attribute("run_id"), predicate)])
     }
 
     /// Whether everything fits.
@@ -258,8 +260,8 @@ impl Filter {
     }
 
     /// Its comparisons.
-    pub(super) fn tests(&self) -> impl Iterator<Item = (&Field, &Test)> {
-        self.0.iter().map(|(field, test)| (field, test))
+    pub(super) fn predicates(&self) -> impl Iterator<Item = (&Field, &Predicate)> {
+        self.0.iter().map(|(field, predicate)| (field, predicate))
     }
 
     /// What it looks at.
@@ -268,9 +270,9 @@ impl Filter {
     }
 
     /// Whether it lets this one through.
-    pub fn holds(&self, entity: &impl Entity) -> bool {
-        let mut tests = self.0.iter();
-        tests.all(|(field, test)| test.holds(entity.cell(field)))
+    pub fn matches(&self, entity: &impl Entity) -> bool {
+        let mut predicates = self.0.iter();
+        predicates.all(|(field, predicate)| predicate.matches(entity.field_value(field)))
     }
 }
 
@@ -292,11 +294,11 @@ impl Order {
     ///
     /// What is wrong with it, with what is allowed.
     pub fn parse(text: &str, grammar: &Grammar) -> Result<Self, String> {
-        let mut reader = Reader::new(text);
-        let field = reader.field(grammar);
-        let (field, _) = field.map_err(|why| format!("cannot sort by {text:?}: {why}"))?;
-        let is_descending = !reader.takes_word("asc") && reader.takes_word("desc");
-        if reader.is_at_end() {
+        let mut parser = Parser::new(text);
+        let field = parser.field(grammar);
+        let (field, _) = field.map_err(|reason| format!("cannot sort by {text:?}: {reason}"))?;
+        let is_descending = !parser.eat_keyword("asc") && parser.eat_keyword("desc");
+        if parser.is_at_end() {
             Ok(Self {
                 is_numeric: !grammar.is_strict && matches!(field, Field::Param(_)),
                 field,
@@ -313,21 +315,27 @@ impl Order {
 /// Compares by the first field that differs. What lacks a field comes last, whatever the direction, and what is no number
 /// just before it.
 pub fn compare(orders: &[Order], one: &impl Entity, other: &impl Entity) -> Ordering {
-    let place = |cell: &Option<Cell<'_>>| match cell {
+    let sort_class = |field_value: &Option<FieldValue<'_>>| match field_value {
         None => 2,
-        Some(Cell::Number(number)) if number.is_nan() => 1,
+        Some(FieldValue::Number(number)) if number.is_nan() => 1,
         Some(_) => 0,
     };
     for order in orders {
-        let (one, other) = (one.cell(&order.field), other.cell(&order.field));
-        let (first, second) = (place(&one), place(&other));
+        let (one, other) = (
+            one.field_value(&order.field),
+            other.field_value(&order.field),
+        );
+        let (first, second) = (sort_class(&one), sort_class(&other));
         if first != second {
             return first.cmp(&second);
         }
-        let found = match (&one, &other) {
-            (Some(Cell::Number(one)), Some(Cell::Number(other))) => one.partial_cmp(other),
-            (Some(Cell::Text(one)), Some(Cell::Text(other))) if order.is_numeric => {
-                let number = |text: &str| Numeral::parse(text).filter(|number| !number.0.is_nan());
+        let ordering = match (&one, &other) {
+            (Some(FieldValue::Number(one)), Some(FieldValue::Number(other))) => {
+                one.partial_cmp(other)
+            }
+            (Some(FieldValue::Text(one)), Some(FieldValue::Text(other))) if order.is_numeric => {
+                let number =
+                    |text: &str| NumericText::parse(text).filter(|number| !number.0.is_nan());
                 match (number(one), number(other)) {
                     (Some(one), Some(other)) => one.partial_cmp(&other),
                     (Some(_), None) => return Ordering::Less,
@@ -335,24 +343,24 @@ pub fn compare(orders: &[Order], one: &impl Entity, other: &impl Entity) -> Orde
                     (None, None) => Some(one.cmp(other)),
                 }
             }
-            (Some(Cell::Text(one)), Some(Cell::Text(other))) => Some(one.cmp(other)),
+            (Some(FieldValue::Text(one)), Some(FieldValue::Text(other))) => Some(one.cmp(other)),
             _ => None,
         };
-        match found {
+        match ordering {
             None | Some(Ordering::Equal) => {}
-            Some(found) if order.is_descending => return found.reverse(),
-            Some(found) => return found,
+            Some(ordering) if order.is_descending => return ordering.reverse(),
+            Some(ordering) => return ordering,
         }
     }
     Ordering::Equal
 }
 
 /// Reads a text from its beginning to its end.
-struct Reader<'a> {
+struct Parser<'a> {
     rest: &'a str,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Self {
         Self {
             rest: text.trim_start(),
@@ -367,7 +375,7 @@ impl<'a> Reader<'a> {
         self.rest.chars().take(40).collect()
     }
 
-    fn go_on(&mut self, bytes: usize) -> &'a str {
+    fn advance(&mut self, bytes: usize) -> &'a str {
         let (taken, rest) = self.rest.split_at(bytes);
         self.rest = rest.trim_start();
         taken
@@ -375,26 +383,26 @@ impl<'a> Reader<'a> {
 
     /// Letters, digits and what names have between them, as far as they go.
     fn word(&mut self) -> &'a str {
-        let is_end = |letter: char| !(letter.is_alphanumeric() || "_./:-+".contains(letter));
+        let is_end = |ch: char| !(ch.is_alphanumeric() || "_./:-+".contains(ch));
         let end = self.rest.find(is_end).unwrap_or(self.rest.len());
-        self.go_on(end)
+        self.advance(end)
     }
 
-    fn takes_word(&mut self, wanted: &str) -> bool {
+    fn eat_keyword(&mut self, expected: &str) -> bool {
         let before = self.rest;
-        let takes = self.word().eq_ignore_ascii_case(wanted);
-        if !takes {
+        let matched = self.word().eq_ignore_ascii_case(expected);
+        if !matched {
             self.rest = before;
         }
-        takes
+        matched
     }
 
-    fn takes(&mut self, sign: &str) -> bool {
-        let takes = self.rest.starts_with(sign);
-        if takes {
-            self.go_on(sign.len());
+    fn eat(&mut self, symbol: &str) -> bool {
+        let matched = self.rest.starts_with(symbol);
+        if matched {
+            self.advance(symbol.len());
         }
-        takes
+        matched
     }
 
     /// What stands between two of the same quotes. A doubled quote is one of the text.
@@ -403,22 +411,22 @@ impl<'a> Reader<'a> {
             return Ok(None);
         };
         let mut text = String::new();
-        let mut letters = self.rest.char_indices().skip(1).peekable();
-        while let Some((at, letter)) = letters.next() {
-            if letter != quote {
-                text.push(letter);
-            } else if letters.next_if(|(_, next)| *next == quote).is_some() {
+        let mut chars = self.rest.char_indices().skip(1).peekable();
+        while let Some((pos, ch)) = chars.next() {
+            if ch != quote {
+                text.push(ch);
+            } else if chars.next_if(|(_, next)| *next == quote).is_some() {
                 text.push(quote);
             } else {
-                self.go_on(at + quote.len_utf8());
+                self.advance(pos + quote.len_utf8());
                 return Ok(Some(text));
             }
         }
         Err(format!("{} is not closed", self.rest()))
     }
 
-    fn field(&mut self, grammar: &Grammar) -> Result<(Field, Kind), String> {
-        let shown = self.rest();
+    fn field(&mut self, grammar: &Grammar) -> Result<(Field, FieldType), String> {
+        let excerpt = self.rest();
         let word = self.word();
         let (group, key) = match word.split_once('.') {
             Some((group, "")) => {
@@ -428,29 +436,29 @@ impl<'a> Reader<'a> {
             Some((group, key)) => (group, key.to_owned()),
             None => ("attributes", word.to_owned()),
         };
-        let attribute = |all: &[(&str, &'static str, Kind)]| {
+        let attribute = |all: &[(&str, &'static str, FieldType)]| {
             let mut all = all.iter();
-            let found = all.find(|(written, ..)| written.eq_ignore_ascii_case(&key));
+            let found = all.find(|(alias, ..)| alias.eq_ignore_ascii_case(&key));
             found.map(|(_, name, kind)| (*name, *kind))
         };
         let found = match group.to_ascii_lowercase().as_str() {
             "metric" | "metrics" if grammar.has_metrics => {
-                Some((Field::Metric(key.clone()), Kind::Number))
+                Some((Field::Metric(key.clone()), FieldType::Number))
             }
             "param" | "params" | "parameter" | "parameters" | "metadata" | "request_metadata"
                 if grammar.has_params =>
             {
-                Some((Field::Param(key.clone()), Kind::Text))
+                Some((Field::Param(key.clone()), FieldType::Text))
             }
-            "tag" | "tags" => Some((Field::Tag(key.clone()), Kind::Text)),
+            "tag" | "tags" => Some((Field::Tag(key.clone()), FieldType::Text)),
             "attribute" | "attributes" | "attr" | "run" | "trace" => {
                 attribute(grammar.attributes).map(|(name, kind)| (Field::Attribute(name), kind))
             }
             "dataset" | "datasets" if grammar.has_datasets => {
                 let all = [
-                    ("name", "name", Kind::Id),
-                    ("digest", "digest", Kind::Id),
-                    ("context", "context", Kind::Id),
+                    ("name", "name", FieldType::Id),
+                    ("digest", "digest", FieldType::Id),
+                    ("context", "context", FieldType::Id),
                 ];
                 attribute(&all).map(|(name, kind)| (Field::Dataset(name), kind))
             }
@@ -465,50 +473,50 @@ impl<'a> Reader<'a> {
                 allowed.push("params.NAME");
             }
             allowed.push("tags.NAME");
-            allowed.extend(grammar.attributes.iter().map(|(written, ..)| *written));
+            allowed.extend(grammar.attributes.iter().map(|(alias, ..)| *alias));
             format!(
-                "{shown:?} is not a field; allowed are {}",
+                "{excerpt:?} is not a field; allowed are {}",
                 allowed.join(", ")
             )
         })
     }
 
-    fn comparison(&mut self, grammar: &Grammar) -> Result<(Field, Test), String> {
+    fn comparison(&mut self, grammar: &Grammar) -> Result<(Field, Predicate), String> {
         let (field, kind) = self.field(grammar)?;
         let is_named = matches!(field, Field::Param(_) | Field::Tag(_));
-        let test = if self.takes_word("is") {
-            let is_present = self.takes_word("not");
-            if !self.takes_word("null") {
+        let predicate = if self.eat_keyword("is") {
+            let is_present = self.eat_keyword("not");
+            if !self.eat_keyword("null") {
                 return Err("after `is`, allowed are null and not null".to_owned());
             }
             if !is_named && grammar.is_strict {
                 return Err("only parameters and tags can be null".to_owned());
             }
-            Test::Present(is_present)
-        } else if self.takes_word("like") {
+            Predicate::Present(is_present)
+        } else if self.eat_keyword("like") {
             self.pattern(kind, false)?
-        } else if self.takes_word("ilike") {
+        } else if self.eat_keyword("ilike") {
             self.pattern(kind, true)?
-        } else if self.takes_word("in") {
+        } else if self.eat_keyword("in") {
             self.list(kind, true, grammar)?
-        } else if self.takes_word("not") {
-            if !self.takes_word("in") {
+        } else if self.eat_keyword("not") {
+            if !self.eat_keyword("in") {
                 return Err("after `not`, allowed is in".to_owned());
             }
             self.list(kind, false, grammar)?
         } else {
-            let all = Relation::ALL;
-            let relation = all.iter().find(|(sign, _)| self.rest.starts_with(sign));
-            let Some((sign, relation)) = relation else {
+            let all = Operator::ALL;
+            let operator = all.iter().find(|(symbol, _)| self.rest.starts_with(symbol));
+            let Some((symbol, operator)) = operator else {
                 return Err(format!(
                     "{:?} stands where a comparison is expected; allowed are =, !=, <, <=, >, >=, like, ilike, in and is null",
                     self.rest()
                 ));
             };
-            self.go_on(sign.len());
-            self.value(kind, *relation, grammar)?
+            self.advance(symbol.len());
+            self.value(kind, *operator, grammar)?
         };
-        Ok((field, test))
+        Ok((field, predicate))
     }
 
     fn text(&mut self) -> Result<String, String> {
@@ -521,31 +529,39 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn pattern(&mut self, kind: Kind, any_case: bool) -> Result<Test, String> {
-        if kind == Kind::Number {
+    fn pattern(&mut self, kind: FieldType, ignore_case: bool) -> Result<Predicate, String> {
+        if kind == FieldType::Number {
             return Err("a number is not like a text".to_owned());
         }
         let pattern = self.text()?;
         if pattern.len() > MAX_PATTERN_BYTES {
             return Err(format!("a pattern has at most {MAX_PATTERN_BYTES} bytes"));
         }
-        Ok(Test::Like { pattern, any_case })
+        Ok(Predicate::Like {
+            pattern,
+            ignore_case,
+        })
     }
 
-    fn list(&mut self, kind: Kind, is_in: bool, grammar: &Grammar) -> Result<Test, String> {
-        if kind == Kind::Number || kind != Kind::Id && grammar.is_strict {
+    fn list(
+        &mut self,
+        kind: FieldType,
+        is_in: bool,
+        grammar: &Grammar,
+    ) -> Result<Predicate, String> {
+        if kind == FieldType::Number || kind != FieldType::Id && grammar.is_strict {
             return Err("this field cannot be one of a list".to_owned());
         }
         let mut values = Vec::new();
-        if !self.takes("(") {
+        if !self.eat("(") {
             return Err("a list begins with (".to_owned());
         }
         loop {
             values.push(self.text()?);
-            if self.takes(")") {
-                return Ok(Test::In { values, is_in });
+            if self.eat(")") {
+                return Ok(Predicate::In { values, is_in });
             }
-            if !self.takes(",") {
+            if !self.eat(",") {
                 return Err(
                     "the texts of a list have commas between them, and end with )".to_owned(),
                 );
@@ -553,31 +569,36 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn value(&mut self, kind: Kind, relation: Relation, grammar: &Grammar) -> Result<Test, String> {
+    fn value(
+        &mut self,
+        kind: FieldType,
+        operator: Operator,
+        grammar: &Grammar,
+    ) -> Result<Predicate, String> {
         if let Some(text) = self.quoted("'\"")? {
-            if kind == Kind::Number {
+            if kind == FieldType::Number {
                 return Err(format!(
                     "{text:?} is compared with a number; write it without quotes"
                 ));
             }
-            if !matches!(relation, Relation::Equal | Relation::Unequal) {
+            if !matches!(operator, Operator::Equal | Operator::NotEqual) {
                 return Err("texts are compared by =, !=, like and ilike".to_owned());
             }
             let text = match kind {
-                Kind::Word => text.to_ascii_uppercase(),
+                FieldType::Keyword => text.to_ascii_uppercase(),
                 _ => text,
             };
-            return Ok(Test::Text(relation, text));
+            return Ok(Predicate::Text(operator, text));
         }
         let word = self.word();
         let number = word.parse::<f64>();
         match number {
-            Ok(number) if kind == Kind::Number => Ok(Test::Number(relation, number)),
-            Ok(number) if kind == Kind::Text && !grammar.is_strict => {
-                Ok(Test::Numeral(relation, Numeral::new(word, number)))
-            }
+            Ok(number) if kind == FieldType::Number => Ok(Predicate::Number(operator, number)),
+            Ok(number) if kind == FieldType::Text && !grammar.is_strict => Ok(
+                Predicate::NumericText(operator, NumericText::new(word, number)),
+            ),
             Ok(_) => Err(format!("{word} is compared with a text; write '{word}'")),
-            Err(_) if kind == Kind::Number => Err(format!("{word:?} is not a number")),
+            Err(_) if kind == FieldType::Number => Err(format!("{word:?} is not a number")),
             Err(_) => Err(format!("{word:?} is not in quotes; write '{word}'")),
         }
     }
@@ -590,25 +611,25 @@ mod tests {
 
     const GRAMMAR: Grammar = Grammar {
         attributes: &[
-            ("status", "status", Kind::Word),
-            ("run_id", "run_id", Kind::Id),
-            ("start_time", "start_time", Kind::Number),
+            ("status", "status", FieldType::Keyword),
+            ("run_id", "run_id", FieldType::Id),
+            ("start_time", "start_time", FieldType::Number),
         ],
         has_metrics: true,
         has_params: true,
         has_datasets: true,
         is_strict: true,
     };
-    const OURS: Grammar = Grammar {
+    const LENIENT: Grammar = Grammar {
         is_strict: false,
         ..GRAMMAR
     };
 
     /// Values by the text of their field.
-    struct Things(BTreeMap<&'static str, Cell<'static>>);
+    struct TestEntity(BTreeMap<&'static str, FieldValue<'static>>);
 
-    impl Entity for Things {
-        fn cell(&self, field: &Field) -> Option<Cell<'_>> {
+    impl Entity for TestEntity {
+        fn field_value(&self, field: &Field) -> Option<FieldValue<'_>> {
             let name = match field {
                 Field::Metric(key) => format!("metrics.{key}"),
                 Field::Param(key) => format!("params.{key}"),
@@ -620,26 +641,26 @@ mod tests {
         }
     }
 
-    fn run() -> Things {
-        Things(BTreeMap::from([
-            ("metrics.val loss", Cell::Number(0.25)),
-            ("metrics.nan", Cell::Number(f64::NAN)),
-            ("params.lr", Cell::text("0.01")),
-            ("params.model", Cell::text("CNN")),
-            ("tags.mlflow.runName", Cell::text("it's me")),
-            ("status", Cell::text("FAILED")),
-            ("run_id", Cell::text("run-17")),
-            ("start_time", Cell::Number(1000.0)),
+    fn run() -> TestEntity {
+        TestEntity(BTreeMap::from([
+            ("metrics.val loss", FieldValue::Number(0.25)),
+            ("metrics.nan", FieldValue::Number(f64::NAN)),
+            ("params.lr", FieldValue::text("0.01")),
+            ("params.model", FieldValue::text("CNN")),
+            ("tags.mlflow.runName", FieldValue::text("it's me")),
+            ("status", FieldValue::text("FAILED")),
+            ("run_id", FieldValue::text("run-17")),
+            ("start_time", FieldValue::Number(1000.0)),
             (
                 "dataset.name",
-                Cell::AnyOf(vec!["train".into(), "test".into()]),
+                FieldValue::AnyOf(vec!["train".into(), "test".into()]),
             ),
         ]))
     }
 
     #[test]
-    fn comparisons_hold_together_or_not_at_all() {
-        let holds = |text: &str| Filter::parse(text, &OURS).unwrap().holds(&run());
+    fn filter_matches_only_if_all_comparisons_match() {
+        let matches = |text: &str| Filter::parse(text, &LENIENT).unwrap().matches(&run());
         for text in [
             "",
             "  ",
@@ -654,7 +675,7 @@ mod tests {
             "dataset.name = 'test'",
             "metrics.nan != 1",
         ] {
-            assert!(holds(text), "{text}");
+            assert!(matches(text), "{text}");
         }
         for text in [
             "params.model LIKE 'c%'",
@@ -665,13 +686,13 @@ mod tests {
             "dataset.name = 'other'",
             "params.model like 'CN_N'",
         ] {
-            assert!(!holds(text), "{text}");
+            assert!(!matches(text), "{text}");
         }
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused_with_what_is_allowed() {
-        for (text, told) in [
+    fn parse_errors_describe_expected_syntax() {
+        for (text, expected) in [
             ("acc >", "is not a field; allowed are metrics.NAME"),
             ("metrics.acc > 'x'", "without quotes"),
             ("params.n = 2", "write '2'"),
@@ -686,18 +707,18 @@ mod tests {
             ("metrics. > 1", "needs a name"),
         ] {
             let error = Filter::parse(text, &GRAMMAR).unwrap_err();
-            assert!(error.contains(told), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 
     #[test]
-    fn what_lacks_the_field_comes_last_in_either_direction() {
-        let with = |number| Things(BTreeMap::from([("metrics.a", Cell::Number(number))]));
-        let things = [
+    fn missing_values_sort_last_in_both_directions() {
+        let with = |number| TestEntity(BTreeMap::from([("metrics.a", FieldValue::Number(number))]));
+        let entities = [
             with(2.0),
             with(f64::NAN),
             with(1.0),
-            Things(BTreeMap::new()),
+            TestEntity(BTreeMap::new()),
         ];
         for (text, expected) in [
             ("metrics.a", [2, 0, 1, 3]),
@@ -706,7 +727,7 @@ mod tests {
         ] {
             let order = [Order::parse(text, &GRAMMAR).unwrap()];
             let mut found = [0, 1, 2, 3];
-            found.sort_by(|&one, &other| compare(&order, &things[one], &things[other]));
+            found.sort_by(|&one, &other| compare(&order, &entities[one], &entities[other]));
             assert_eq!(found, expected, "{text}");
         }
         for text in ["metrics.a sideways", "colour", ""] {

@@ -5,6 +5,6 @@ mod rare_values;
 mod runs;
 mod sql;
 
-pub use crate::views::plain_param;
-pub use filter::{Cell, Entity, Field, Filter, Grammar, Kind, Order, compare};
-pub use runs::{Candidate, Found, RUNS, RUNS_OF_MLFLOW, RunSearch, Stage};
+pub use crate::views::format_param;
+pub use filter::{Entity, Field, FieldType, FieldValue, Filter, Grammar, Order, compare};
+pub use runs::{Candidate, MLFLOW_RUN_GRAMMAR, RUN_GRAMMAR, RunSearch, SearchPage, Stage};

@@ -9,13 +9,13 @@ use crate::database::{Query, Transaction, placeholders};
 use sqlx::AssertSqlSafe;
 
 /// Rows that tell how common a value is.
-const SAMPLE: i64 = 1_000;
+const SAMPLE_ROWS: i64 = 1_000;
 /// A value that more runs have is not rare.
-const MOST_RUNS: usize = 1_000;
+const MAX_MATCHING_RUNS: usize = 1_000;
 /// Rows that are read in a row in the time that it takes to look up the value of one run.
-const ROWS_PER_LOOK_UP: f64 = 20.0;
+const ROWS_PER_LOOKUP: f64 = 20.0;
 /// Comparisons of a filter that are tried.
-const MOST_TRIED: usize = 4;
+const MAX_SAMPLED_EQUALITIES: usize = 4;
 
 /// A tag or a parameter that has to be stored as one of some texts.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Equality {
 
 /// All runs that meet one of the equalities, if they are few and it pays to find them first. `wanted` of about `runs` runs
 /// end the search.
-pub(super) async fn few_runs(
+pub(super) async fn prefilter_runs(
     snapshot: &mut Transaction<'_>,
     equalities: &[Equality],
     runs: i64,
@@ -49,24 +49,24 @@ pub(super) async fn few_runs(
     if snapshot.has_statistics() {
         return Ok(None);
     }
-    for equality in equalities.iter().take(MOST_TRIED) {
+    for equality in equalities.iter().take(MAX_SAMPLED_EQUALITIES) {
         let (table, condition) = (equality.table, equality.condition());
         let last = format!("(SELECT COALESCE(MAX(rowid), 0) FROM {table})");
         let sample = format!(
-            "SELECT {last}, COUNT(*) FROM {table} WHERE rowid > {last} - {SAMPLE} AND {condition}"
+            "SELECT {last}, COUNT(*) FROM {table} WHERE rowid > {last} - {SAMPLE_ROWS} AND {condition}"
         );
         let (rows, hits) = equality.query(snapshot, sample).fetch_one().await?;
-        if !pays_to_read(rows, hits, runs, wanted) {
+        if !is_scan_cheaper(rows, hits, runs, wanted) {
             continue;
         }
         let all = format!(
             "SELECT json_group_array(run_id) FROM (SELECT run_id FROM {table} WHERE {condition} LIMIT {})",
-            MOST_RUNS + 1
+            MAX_MATCHING_RUNS + 1
         );
         let (ids,): (String,) = equality.query(snapshot, all).fetch_one().await?;
         let ids: Vec<i64> =
             serde_json::from_str(&ids).map_err(|error| sqlx::Error::Decode(error.into()))?;
-        if ids.len() <= MOST_RUNS {
+        if ids.len() <= MAX_MATCHING_RUNS {
             return Ok(Some(ids));
         }
     }
@@ -74,11 +74,11 @@ pub(super) async fn few_runs(
 }
 
 /// Whether it is quicker to read all `rows` of a table, of whose sample `hits` have the value.
-fn pays_to_read(rows: i64, hits: i64, runs: i64, wanted: usize) -> bool {
+fn is_scan_cheaper(rows: i64, hits: i64, runs: i64, wanted: usize) -> bool {
     // One more than were seen: a sample without any says little about a large table.
-    let fitting = (hits + 1) as f64 * (rows as f64 / SAMPLE as f64).max(1.0);
-    let looked_up = runs as f64 * (wanted as f64 / fitting).min(1.0);
-    fitting <= MOST_RUNS as f64 && rows as f64 / ROWS_PER_LOOK_UP + fitting < looked_up
+    let matching = (hits + 1) as f64 * (rows as f64 / SAMPLE_ROWS as f64).max(1.0);
+    let lookups = runs as f64 * (wanted as f64 / matching).min(1.0);
+    matching <= MAX_MATCHING_RUNS as f64 && rows as f64 / ROWS_PER_LOOKUP + matching < lookups
 }
 
 #[cfg(test)]
@@ -86,13 +86,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_read_whole_for_rare_values_alone() {
-        assert!(pays_to_read(20_000, 5, 10_000, 101));
-        assert!(pays_to_read(20_000, 0, 10_000, 101));
+    fn scans_table_only_for_rare_values() {
+        assert!(is_scan_cheaper(20_000, 5, 10_000, 101));
+        assert!(is_scan_cheaper(20_000, 0, 10_000, 101));
         // A quarter of all runs have it.
-        assert!(!pays_to_read(20_000, 125, 10_000, 101));
+        assert!(!is_scan_cheaper(20_000, 125, 10_000, 101));
         // One run is wanted, and it is soon found.
-        assert!(!pays_to_read(20_000, 5, 10_000, 2));
-        assert!(!pays_to_read(10_000_000, 0, 1_000_000, 101));
+        assert!(!is_scan_cheaper(20_000, 5, 10_000, 2));
+        assert!(!is_scan_cheaper(10_000_000, 0, 1_000_000, 101));
     }
 }

@@ -4,35 +4,35 @@
 //! over most that do not fit, and orders the others where it can. So the usual search reads little more than its page, and
 //! memory does not grow with what runs have recorded.
 
-use super::filter::{Cell, Entity, Field, Filter, Grammar, Kind, Order, compare};
-use super::rare_values::few_runs;
-use super::sql::Plan;
+use super::filter::{Entity, Field, FieldType, FieldValue, Filter, Grammar, Order, compare};
+use super::rare_values::prefilter_runs;
+use super::sql::QueryPlan;
 use crate::database::{Transaction, column, placeholders, record};
 use crate::error::TrackingError;
-use crate::runs::reads::{RUN_COLUMNS, RunRow, fill, in_list};
+use crate::runs::reads::{RUN_COLUMNS, RunRow, in_list, load_run_data};
 use crate::store::Tracking;
 use crate::views::{RunSummary, TrackedRun, param_text};
 use sqlx::{AssertSqlSafe, ColumnIndex, Decode, FromRow, Row, Type};
 use std::collections::HashMap;
 
 /// Runs that are read at once.
-const BATCH: u32 = 1_000;
+const BATCH_SIZE: u32 = 1_000;
 
-const ATTRIBUTES: &[(&str, &str, Kind)] = &[
-    ("run_id", "run_id", Kind::Id),
-    ("run_name", "run_name", Kind::Text),
-    ("status", "status", Kind::Word),
-    ("user_id", "user_id", Kind::Text),
-    ("start_time", "start_time", Kind::Number),
-    ("end_time", "end_time", Kind::Number),
-    ("created", "start_time", Kind::Number),
-    ("run", "run_id", Kind::Id),
-    ("name", "run_name", Kind::Text),
-    ("user", "user_id", Kind::Text),
+const ATTRIBUTES: &[(&str, &str, FieldType)] = &[
+    ("run_id", "run_id", FieldType::Id),
+    ("run_name", "run_name", FieldType::Text),
+    ("status", "status", FieldType::Keyword),
+    ("user_id", "user_id", FieldType::Text),
+    ("start_time", "start_time", FieldType::Number),
+    ("end_time", "end_time", FieldType::Number),
+    ("created", "start_time", FieldType::Number),
+    ("run", "run_id", FieldType::Id),
+    ("name", "run_name", FieldType::Text),
+    ("user", "user_id", FieldType::Text),
 ];
 
 /// What people may search runs for.
-pub const RUNS: Grammar = Grammar {
+pub const RUN_GRAMMAR: Grammar = Grammar {
     attributes: ATTRIBUTES,
     has_metrics: true,
     has_params: true,
@@ -40,9 +40,9 @@ pub const RUNS: Grammar = Grammar {
     is_strict: false,
 };
 /// What MLflow's clients may.
-pub const RUNS_OF_MLFLOW: Grammar = Grammar {
+pub const MLFLOW_RUN_GRAMMAR: Grammar = Grammar {
     is_strict: true,
-    ..RUNS
+    ..RUN_GRAMMAR
 };
 
 /// Which runs to search.
@@ -69,7 +69,7 @@ pub struct RunSearch {
     /// The order; without any, the newest first.
     pub order: Vec<Order>,
     /// Newest by the time at which they began, and not by the time of their first record.
-    pub is_by_start: bool,
+    pub order_by_start: bool,
     /// Only runs recorded before this one.
     pub before: Option<String>,
     /// [`Found::newest`] of the first page: runs that came since would shift the pages.
@@ -84,7 +84,7 @@ pub struct RunSearch {
 
 /// A page of a search.
 #[derive(Debug, Clone, Default)]
-pub struct Found {
+pub struct SearchPage {
     /// Runs, without artifacts and models.
     pub runs: Vec<TrackedRun>,
     /// Whether there are more behind them.
@@ -112,7 +112,7 @@ enum Value {
 
 impl Value {
     /// The value of a field from the text that the database has for it.
-    fn of(field: &Field, stored: String) -> Result<Self, sqlx::Error> {
+    fn from_stored(field: &Field, stored: String) -> Result<Self, sqlx::Error> {
         Ok(match field {
             Field::Metric(_) => {
                 let bits = stored.parse::<i64>();
@@ -130,8 +130,8 @@ impl<'a> Candidate<'a> {
     fn new(row: JoinedRow, fields: &'a [&'a Field], joined: &[Field]) -> Result<Self, sqlx::Error> {
         let mut values: Vec<Option<Value>> = fields.iter().map(|_| None).collect();
         for (field, stored) in joined.iter().zip(row.values) {
-            if let (Ok(at), Some(stored)) = (fields.binary_search(&field), stored) {
-                values[at] = Some(Value::of(field, stored)?);
+            if let (Ok(index), Some(stored)) = (fields.binary_search(&field), stored) {
+                values[index] = Some(Value::from_stored(field, stored)?);
             }
         }
         Ok(Self {
@@ -148,25 +148,25 @@ impl<'a> Candidate<'a> {
 }
 
 impl Entity for Candidate<'_> {
-    fn cell(&self, field: &Field) -> Option<Cell<'_>> {
+    fn field_value(&self, field: &Field) -> Option<FieldValue<'_>> {
         let run = &self.summary;
-        let ms = |us: u64| Cell::Number((us / 1000) as f64);
+        let ms = |us: u64| FieldValue::Number((us / 1000) as f64);
         match field {
-            Field::Attribute("run_id") => Some(Cell::text(&run.run)),
-            Field::Attribute("run_name") => Some(Cell::text(&run.name)),
-            Field::Attribute("status") => Some(Cell::text(run.status.to_ascii_uppercase())),
-            Field::Attribute("user_id") => Some(Cell::text(&run.user)),
+            Field::Attribute("run_id") => Some(FieldValue::text(&run.run)),
+            Field::Attribute("run_name") => Some(FieldValue::text(&run.name)),
+            Field::Attribute("status") => Some(FieldValue::text(run.status.to_ascii_uppercase())),
+            Field::Attribute("user_id") => Some(FieldValue::text(&run.user)),
             Field::Attribute("start_time") => Some(ms(run.started_us)),
             Field::Attribute("end_time") => run.ended_us.map(ms),
-            Field::Tag(name) if name == "mlflow.runName" => Some(Cell::text(&run.name)),
+            Field::Tag(name) if name == "mlflow.runName" => Some(FieldValue::text(&run.name)),
             Field::Tag(name) if name == "mlflow.parentRunId" => {
-                run.parent.as_deref().map(Cell::text)
+                run.parent.as_deref().map(FieldValue::text)
             }
             field => self.value(field).map(|value| match value {
-                Value::Number(number) => Cell::Number(*number),
-                Value::Text(text) => Cell::text(text),
+                Value::Number(number) => FieldValue::Number(*number),
+                Value::Text(text) => FieldValue::text(text),
                 Value::Texts(texts) => {
-                    Cell::AnyOf(texts.iter().map(|text| text.as_str().into()).collect())
+                    FieldValue::AnyOf(texts.iter().map(|text| text.as_str().into()).collect())
                 }
             }),
         }
@@ -194,25 +194,27 @@ impl Tracking {
         fields.sort_unstable();
         fields.dedup();
         let mut snapshot = self.read().await?;
-        let mut reading = search.reading(&mut snapshot, i64::MAX, usize::MAX).await?;
-        let mut place = Place {
+        let mut query = search
+            .build_query(&mut snapshot, i64::MAX, usize::MAX)
+            .await?;
+        let mut cursor = Cursor {
             started_us: i64::MAX,
             id: i64::MAX,
             skip: 0,
         };
         loop {
-            let rows = reading.batch(&mut snapshot, place, BATCH).await?;
+            let rows = query.fetch_batch(&mut snapshot, cursor, BATCH_SIZE).await?;
             let Some(last) = rows.last() else {
                 return Ok(());
             };
             // SQLite seeks by only one of the two upper bounds.
-            (place.id, reading.newest) = (last.run.id, last.run.id);
+            (cursor.id, query.newest) = (last.run.id, last.run.id);
             let mut runs = Vec::with_capacity(rows.len());
             for row in rows {
-                runs.push(Candidate::new(row, &fields, &reading.joined)?);
+                runs.push(Candidate::new(row, &fields, &query.joined)?);
             }
-            look_up(&mut snapshot, &fields, &reading.joined, &mut runs).await?;
-            runs.retain(|run| search.filter.holds(run));
+            load_fields(&mut snapshot, &fields, &query.joined, &mut runs).await?;
+            runs.retain(|run| search.filter.matches(run));
             visit(&runs);
         }
     }
@@ -225,8 +227,8 @@ impl Tracking {
     pub async fn search(
         &self,
         search: &RunSearch,
-        sees: impl Fn(&[&RunSummary]) -> Vec<bool> + Send,
-    ) -> Result<Found, TrackingError> {
+        visibility: impl Fn(&[&RunSummary]) -> Vec<bool> + Send,
+    ) -> Result<SearchPage, TrackingError> {
         let mut snapshot = self.read().await?;
         let (last,): (Option<i64>,) = match search.newest {
             Some(newest) => (Some(newest),),
@@ -236,13 +238,13 @@ impl Tracking {
             }
         };
         let newest = last.unwrap_or_default();
-        let mut place = Place {
+        let mut cursor = Cursor {
             started_us: i64::MAX,
             id: newest.saturating_add(1),
             skip: 0,
         };
         if let Some(run) = &search.before {
-            place = Place::of(&mut snapshot, run).await?;
+            cursor = Cursor::at_run(&mut snapshot, run).await?;
         }
         let fields: Vec<&Field> = {
             let sorted = search.order.iter().map(|order| &order.field);
@@ -253,41 +255,44 @@ impl Tracking {
         };
         let wanted = search.skip.saturating_add(search.limit).saturating_add(1);
         let mut found: Vec<Candidate<'_>> = Vec::new();
-        let reading = search.reading(&mut snapshot, newest, wanted).await?;
+        let query = search.build_query(&mut snapshot, newest, wanted).await?;
         // What is asked for is often among the first.
-        let mut batch = BATCH.min(u32::try_from(wanted).unwrap_or(BATCH).max(50));
+        let mut batch = BATCH_SIZE.min(u32::try_from(wanted).unwrap_or(BATCH_SIZE).max(50));
         loop {
-            let rows = reading.batch(&mut snapshot, place, batch).await?;
+            let rows = query.fetch_batch(&mut snapshot, cursor, batch).await?;
             let is_last = rows.len() < batch as usize;
             match rows.last() {
                 // The database orders all of them again for each batch.
-                _ if reading.is_ordered => place.skip += u64::from(batch),
+                _ if query.is_ordered => cursor.skip += u64::from(batch),
                 Some(last) => {
-                    place.started_us = last.run.started_us;
-                    place.id = last.run.id;
+                    cursor.started_us = last.run.started_us;
+                    cursor.id = last.run.id;
                 }
                 None => {}
             }
             let runs: Vec<Candidate<'_>> = rows
                 .into_iter()
-                .map(|row| Candidate::new(row, &fields, &reading.joined))
+                .map(|row| Candidate::new(row, &fields, &query.joined))
                 .collect::<Result<_, _>>()?;
-            let seen = sees(&runs.iter().map(|run| &run.summary).collect::<Vec<_>>());
-            let seen = runs.into_iter().zip(seen).filter(|(_, seen)| *seen);
-            let mut candidates: Vec<Candidate<'_>> = seen.map(|(run, _)| run).collect();
-            look_up(&mut snapshot, &fields, &reading.joined, &mut candidates).await?;
+            let visible = visibility(&runs.iter().map(|run| &run.summary).collect::<Vec<_>>());
+            let visible = runs
+                .into_iter()
+                .zip(visible)
+                .filter(|(_, visible)| *visible);
+            let mut candidates: Vec<Candidate<'_>> = visible.map(|(run, _)| run).collect();
+            load_fields(&mut snapshot, &fields, &query.joined, &mut candidates).await?;
             found.extend(
                 candidates
                     .into_iter()
-                    .filter(|run| search.filter.holds(run)),
+                    .filter(|run| search.filter.matches(run)),
             );
-            let is_in_order = reading.is_ordered || search.order.is_empty();
+            let is_in_order = query.is_ordered || search.order.is_empty();
             if is_last || is_in_order && found.len() >= wanted {
                 break;
             }
-            batch = match reading.is_ordered {
+            batch = match query.is_ordered {
                 true => batch.saturating_mul(8),
-                false => BATCH,
+                false => BATCH_SIZE,
             };
         }
         // Stable: what is equal stays newest first.
@@ -295,8 +300,8 @@ impl Tracking {
         let has_more = found.len() >= wanted;
         let page = found.into_iter().skip(search.skip).take(search.limit);
         let page = page.map(|run| (run.id, run.summary)).collect();
-        Ok(Found {
-            runs: fill(&mut snapshot, page, search.with_details).await?,
+        Ok(SearchPage {
+            runs: load_run_data(&mut snapshot, page, search.with_details).await?,
             has_more,
             newest,
         })
@@ -305,7 +310,7 @@ impl Tracking {
 
 /// Where a batch begins.
 #[derive(Clone, Copy)]
-struct Place {
+struct Cursor {
     /// Behind this run, newest first.
     started_us: i64,
     id: i64,
@@ -313,14 +318,14 @@ struct Place {
     skip: u64,
 }
 
-impl Place {
-    async fn of(snapshot: &mut Transaction<'_>, run: &str) -> Result<Self, TrackingError> {
-        let place: Option<(i64, i64)> = snapshot
+impl Cursor {
+    async fn at_run(snapshot: &mut Transaction<'_>, run: &str) -> Result<Self, TrackingError> {
+        let cursor: Option<(i64, i64)> = snapshot
             .query("SELECT started_us, id FROM tracked_run WHERE run = $1")
             .bind(run)
             .fetch_optional()
             .await?;
-        let (started_us, id) = place.ok_or_else(|| {
+        let (started_us, id) = cursor.ok_or_else(|| {
             TrackingError::Invalid(format!(
                 "before {:?} is not a tracked run",
                 run.chars().take(80).collect::<String>()
@@ -335,7 +340,7 @@ impl Place {
 }
 
 /// The statement by which a search reads its runs.
-struct Reading {
+struct SearchQuery {
     sql: String,
     newest: i64,
     values: Vec<String>,
@@ -346,35 +351,35 @@ struct Reading {
 }
 
 impl RunSearch {
-    async fn reading(
+    async fn build_query(
         &self,
         snapshot: &mut Transaction<'_>,
         newest: i64,
         wanted: usize,
-    ) -> Result<Reading, sqlx::Error> {
+    ) -> Result<SearchQuery, sqlx::Error> {
         // $1 to $5 are the place and the length of a batch.
-        let mut plan = Plan::new(&self.filter, &self.order, 6, snapshot.bytewise());
+        let mut plan = QueryPlan::new(&self.filter, &self.order, 6, snapshot.bytewise());
         // The run without an id stands for none: models that were registered without a run refer to it.
         let mut sql = format!(
             "{RUN_COLUMNS}{} FROM tracked_run r{} WHERE r.run <> '' AND r.id <= $1{}",
             plan.selected, plan.joins, plan.conditions
         );
         // In any other order than the newest first, all runs are looked at.
-        let enough = match self.order.is_empty() {
+        let needed = match self.order.is_empty() {
             true => wanted,
             false => usize::MAX,
         };
-        if let Some(few) = few_runs(snapshot, &plan.equalities, newest, enough).await? {
+        if let Some(ids) = prefilter_runs(snapshot, &plan.equalities, newest, needed).await? {
             let list = 6 + plan.values.len();
             sql += &format!(" AND r.id IN (SELECT value FROM json_each(${list}))");
-            plan.values.push(serde_json::Value::from(few).to_string());
+            plan.values.push(serde_json::Value::from(ids).to_string());
         }
         sql += match self.stage {
             Stage::Active => " AND r.deleted_us IS NULL",
             Stage::Deleted => " AND r.deleted_us IS NOT NULL",
             Stage::All => "",
         };
-        sql += match self.is_by_start {
+        sql += match self.order_by_start {
             true => " AND (r.started_us < $2 OR r.started_us = $2 AND r.id < $3)",
             false => " AND $2 = $2 AND r.id < $3",
         };
@@ -390,12 +395,12 @@ impl RunSearch {
             plan.values.extend(experiments.iter().cloned());
         }
         let order = plan.order.as_deref().unwrap_or_default();
-        let newest_first = match self.is_by_start {
+        let newest_first = match self.order_by_start {
             true => "r.started_us DESC, r.id DESC",
             false => "r.id DESC",
         };
         sql += &format!(" ORDER BY {order}{newest_first} LIMIT $4 OFFSET $5");
-        Ok(Reading {
+        Ok(SearchQuery {
             sql,
             newest,
             is_ordered: !order.is_empty(),
@@ -418,7 +423,7 @@ where
     Option<String>: Decode<'r, R::Database> + Type<R::Database>,
 {
     fn from_row(row: &'r R) -> Result<Self, sqlx::Error> {
-        let values = (RunRow::COLUMNS..row.len()).map(|at| row.try_get(at));
+        let values = (RunRow::COLUMNS..row.len()).map(|index| row.try_get(index));
         Ok(Self {
             run: RunRow::from_row(row)?,
             values: values.collect::<Result<_, _>>()?,
@@ -426,18 +431,18 @@ where
     }
 }
 
-impl Reading {
+impl SearchQuery {
     /// The next runs behind `place`.
-    async fn batch(
+    async fn fetch_batch(
         &self,
         snapshot: &mut Transaction<'_>,
-        place: Place,
+        cursor: Cursor,
         limit: u32,
     ) -> Result<Vec<JoinedRow>, sqlx::Error> {
         let mut query = snapshot.query(AssertSqlSafe(self.sql.clone()));
-        query = query.bind(self.newest).bind(place.started_us);
-        query = query.bind(place.id).bind(i64::from(limit));
-        query = query.bind(column(place.skip));
+        query = query.bind(self.newest).bind(cursor.started_us);
+        query = query.bind(cursor.id).bind(i64::from(limit));
+        query = query.bind(column(cursor.skip));
         for value in &self.values {
             query = query.bind(value);
         }
@@ -454,29 +459,29 @@ record! {
 }
 
 /// Reads the fields that a search looks at, and that are not `joined`.
-async fn look_up(
+async fn load_fields(
     snapshot: &mut Transaction<'_>,
     fields: &[&Field],
     joined: &[Field],
     runs: &mut [Candidate<'_>],
 ) -> Result<(), sqlx::Error> {
-    let is_known = |field: &Field| matches!(field, Field::Attribute(_)) || joined.contains(field);
-    if runs.is_empty() || fields.iter().all(|field| is_known(field)) {
+    let is_loaded = |field: &Field| matches!(field, Field::Attribute(_)) || joined.contains(field);
+    if runs.is_empty() || fields.iter().all(|field| is_loaded(field)) {
         return Ok(());
     }
     let ids = in_list(runs.iter().map(|run| run.id));
-    let places: HashMap<i64, usize> = runs
+    let index_by_id: HashMap<i64, usize> = runs
         .iter()
         .enumerate()
-        .map(|(at, run)| (run.id, at))
+        .map(|(index, run)| (run.id, index))
         .collect();
-    for (of_field, field) in fields.iter().enumerate() {
-        if is_known(field) {
+    for (field_index, field) in fields.iter().enumerate() {
+        if is_loaded(field) {
             continue;
         }
-        let mut keep = |run: i64, value: Value| {
-            if let Some(&at) = places.get(&run) {
-                runs[at].values[of_field] = Some(value);
+        let mut set_value = |run: i64, value: Value| {
+            if let Some(&index) = index_by_id.get(&run) {
+                runs[index].values[field_index] = Some(value);
             }
         };
         match field {
@@ -484,9 +489,9 @@ async fn look_up(
                 let sql = format!(
                     "SELECT run_id, latest_bits FROM series WHERE name = $1 AND run_id IN {ids}"
                 );
-                let query = snapshot.query(AssertSqlSafe(sql)).once().bind(name);
+                let query = snapshot.query(AssertSqlSafe(sql)).uncached().bind(name);
                 for (run, bits) in query.fetch_all::<(i64, i64)>().await? {
-                    keep(run, Value::Number(f64::from_bits(bits as u64)));
+                    set_value(run, Value::Number(f64::from_bits(bits as u64)));
                 }
             }
             Field::Param(name) | Field::Tag(name) => {
@@ -497,9 +502,9 @@ async fn look_up(
                 let sql = format!(
                     "SELECT run_id, value FROM {table} WHERE name = $1 AND run_id IN {ids}"
                 );
-                let query = snapshot.query(AssertSqlSafe(sql)).once().bind(name);
+                let query = snapshot.query(AssertSqlSafe(sql)).uncached().bind(name);
                 for (run, value) in query.fetch_all::<(i64, String)>().await? {
-                    keep(run, Value::of(field, value)?);
+                    set_value(run, Value::from_stored(field, value)?);
                 }
             }
             Field::Dataset(name) => {
@@ -507,9 +512,12 @@ async fn look_up(
                     "SELECT r.id AS run_id, d.body AS body FROM tracked_run r \
                      JOIN document d ON d.kind = 'inputs' AND d.id = r.run WHERE r.id IN {ids}"
                 );
-                let query = snapshot.query(AssertSqlSafe(sql)).once();
+                let query = snapshot.query(AssertSqlSafe(sql)).uncached();
                 for row in query.fetch_all::<DatasetRow>().await? {
-                    keep(row.run_id, Value::Texts(dataset_texts(&row.body, name)));
+                    set_value(
+                        row.run_id,
+                        Value::Texts(dataset_attributes(&row.body, name)),
+                    );
                 }
             }
             Field::Attribute(_) => {}
@@ -519,17 +527,17 @@ async fn look_up(
 }
 
 /// Names, digests or contexts of the data sets in a document of a run's inputs.
-fn dataset_texts(body: &str, what: &str) -> Vec<String> {
+fn dataset_attributes(body: &str, attribute: &str) -> Vec<String> {
     let body: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
     let inputs = body["datasets"].as_array().into_iter().flatten();
     let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
-    let found = inputs.flat_map(|input| match what {
+    let found = inputs.flat_map(|input| match attribute {
         "context" => {
             let tags = input["tags"].as_array().into_iter().flatten();
             let context = tags.filter(|tag| tag["key"] == "mlflow.data.context");
             context.filter_map(|tag| text(&tag["value"])).collect()
         }
-        _ => text(&input["dataset"][what])
+        _ => text(&input["dataset"][attribute])
             .into_iter()
             .collect::<Vec<_>>(),
     });

@@ -3,19 +3,19 @@
 //! A condition in SQL may let through too much, never too little: [`Filter::holds`] has the last word. An order has to be
 //! exactly that of [`compare`](super::compare); without such a one, all that fits is read and sorted here.
 
-use super::filter::{Field, Filter, Order, Relation, Test};
+use super::filter::{Field, Filter, Operator, Order, Predicate};
 use super::rare_values::Equality;
 use crate::database::placeholders;
 use std::collections::HashMap;
 
 /// Fields that the database looks up; it joins no more than 64 tables. Others are compared here alone.
-const MOST_FIELDS: usize = 32;
+const MAX_JOINED_FIELDS: usize = 32;
 /// Bits of the infinite number. Those of what is no number are above it, whatever its sign.
-const INFINITE: i64 = 0x7ff0_0000_0000_0000;
+const INFINITY_BITS: i64 = 0x7ff0_0000_0000_0000;
 
 /// Parts of a statement that selects from `tracked_run r`.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct QueryPlan {
     /// Fields whose values the joined tables have.
     pub joined: Vec<Field>,
     /// Their values as texts, each with a comma before it; of a metric, its bits.
@@ -47,7 +47,7 @@ enum Column {
     Json(String),
 }
 
-impl Plan {
+impl QueryPlan {
     /// Plans a search. Its first placeholder has the number `first_value`. `bytewise` makes the database compare texts by
     /// their bytes.
     pub(super) fn new(
@@ -60,9 +60,9 @@ impl Plan {
             first_value,
             ..Self::default()
         };
-        for (field, test) in filter.tests() {
+        for (field, predicate) in filter.predicates() {
             if let Some(column) = plan.column(field) {
-                plan.condition(field, &column, test);
+                plan.add_condition(field, &column, predicate);
             }
         }
         let order = order.iter().map(|order| {
@@ -70,11 +70,12 @@ impl Plan {
             let direction = if order.is_descending { " DESC" } else { "" };
             match column {
                 Column::Number { value, bits } => {
-                    let no_number = bits.map_or(String::new(), |bits| {
-                        format!(" WHEN {} THEN 1", is_no_number(&bits))
+                    let nan_case = bits.map_or(String::new(), |bits| {
+                        format!(" WHEN {} THEN 1", is_nan_sql(&bits))
                     });
-                    let place = format!("CASE WHEN {value} IS NULL THEN 2{no_number} ELSE 0 END");
-                    Some(format!("{place}, {value}{direction}, "))
+                    let sort_class =
+                        format!("CASE WHEN {value} IS NULL THEN 2{nan_case} ELSE 0 END");
+                    Some(format!("{sort_class}, {value}{direction}, "))
                 }
                 Column::Text(text) => Some(format!(
                     "CASE WHEN {text} IS NULL THEN 2 ELSE 0 END, {text}{bytewise}{direction}, "
@@ -87,13 +88,13 @@ impl Plan {
     }
 
     /// A placeholder for a text.
-    fn value(&mut self, text: &str) -> String {
+    fn bind(&mut self, text: &str) -> String {
         self.values.push(text.to_owned());
         format!("${}", self.first_value + self.values.len() - 1)
     }
 
     fn column(&mut self, field: &Field) -> Option<Column> {
-        let own = |column: &str| Some(Column::Text(column.to_owned()));
+        let run_column = |column: &str| Some(Column::Text(column.to_owned()));
         let ms = |column: &str| {
             Some(Column::Number {
                 value: format!("{column} / 1000"),
@@ -101,15 +102,15 @@ impl Plan {
             })
         };
         let (table, name) = match field {
-            Field::Attribute("run_id") => return own("r.run"),
-            Field::Attribute("run_name") => return own("r.name"),
-            Field::Attribute("status") => return own("UPPER(r.status)"),
-            Field::Attribute("user_id") => return own("r.user_name"),
+            Field::Attribute("run_id") => return run_column("r.run"),
+            Field::Attribute("run_name") => return run_column("r.name"),
+            Field::Attribute("status") => return run_column("UPPER(r.status)"),
+            Field::Attribute("user_id") => return run_column("r.user_name"),
             Field::Attribute("start_time") => return ms("r.started_us"),
             Field::Attribute("end_time") => return ms("r.ended_us"),
             Field::Attribute(_) | Field::Dataset(_) => return None,
-            Field::Tag(name) if name == "mlflow.runName" => return own("r.name"),
-            Field::Tag(name) if name == "mlflow.parentRunId" => return own("r.parent"),
+            Field::Tag(name) if name == "mlflow.runName" => return run_column("r.name"),
+            Field::Tag(name) if name == "mlflow.parentRunId" => return run_column("r.parent"),
             Field::Metric(name) => ("series", name),
             Field::Param(name) => ("run_param", name),
             Field::Tag(name) => ("run_tag", name),
@@ -117,7 +118,7 @@ impl Plan {
         if let Some(column) = self.columns.get(field) {
             return Some(column.clone());
         }
-        if self.columns.len() == MOST_FIELDS {
+        if self.columns.len() == MAX_JOINED_FIELDS {
             return None;
         }
         let alias = format!("f{}", self.columns.len());
@@ -127,7 +128,7 @@ impl Plan {
         };
         self.selected += &format!(", {value}");
         self.joined.push(field.clone());
-        let name = self.value(name);
+        let name = self.bind(name);
         self.joins += &format!(
             " LEFT JOIN {table} {alias} ON {alias}.run_id = r.id AND {alias}.name = {name}"
         );
@@ -137,7 +138,7 @@ impl Plan {
                 Column::Number {
                     value: format!(
                         "CASE WHEN {} THEN 0 WHEN {bits} >= 0 THEN {bits} ELSE -1 - ({bits} + {}) END",
-                        is_no_number(&bits),
+                        is_nan_sql(&bits),
                         i64::MAX
                     ),
                     bits: Some(bits),
@@ -150,31 +151,31 @@ impl Plan {
         Some(column)
     }
 
-    fn condition(&mut self, field: &Field, column: &Column, test: &Test) {
+    fn add_condition(&mut self, field: &Field, column: &Column, predicate: &Predicate) {
         let (Column::Number { value, .. } | Column::Text(value) | Column::Json(value)) = column;
-        let condition = match (column, test) {
-            (_, Test::Present(false)) => format!("{value} IS NULL"),
-            (Column::Number { bits, .. }, Test::Number(relation, number)) => {
+        let condition = match (column, predicate) {
+            (_, Predicate::Present(false)) => format!("{value} IS NULL"),
+            (Column::Number { bits, .. }, Predicate::Number(operator, number)) => {
                 let (low, high) = match bits {
-                    Some(_) => (ordered(*number), ordered(*number)),
+                    Some(_) => (sort_key(*number), sort_key(*number)),
                     None => (number.floor() as i64, number.ceil() as i64),
                 };
-                match relation {
+                match operator {
                     _ if number.is_nan() => format!("{value} IS NOT NULL"),
-                    Relation::Equal => format!("{value} BETWEEN {low} AND {high}"),
-                    Relation::Less | Relation::AtMost => format!("{value} <= {high}"),
-                    Relation::Greater | Relation::AtLeast => format!("{value} >= {low}"),
-                    Relation::Unequal => format!("{value} IS NOT NULL"),
+                    Operator::Equal => format!("{value} BETWEEN {low} AND {high}"),
+                    Operator::Less | Operator::LessOrEqual => format!("{value} <= {high}"),
+                    Operator::Greater | Operator::GreaterOrEqual => format!("{value} >= {low}"),
+                    Operator::NotEqual => format!("{value} IS NOT NULL"),
                 }
             }
-            (Column::Text(_), Test::Text(Relation::Equal, text)) => {
-                self.equality(field, &[text]);
-                format!("{value} = {}", self.value(text))
+            (Column::Text(_), Predicate::Text(Operator::Equal, text)) => {
+                self.add_equality(field, &[text]);
+                format!("{value} = {}", self.bind(text))
             }
-            (Column::Text(_), Test::Text(Relation::Unequal, text)) => {
-                format!("{value} <> {}", self.value(text))
+            (Column::Text(_), Predicate::Text(Operator::NotEqual, text)) => {
+                format!("{value} <> {}", self.bind(text))
             }
-            (Column::Json(_), Test::Text(Relation::Equal, text)) => {
+            (Column::Json(_), Predicate::Text(Operator::Equal, text)) => {
                 let scalar = match text.as_str() {
                     "True" => "true",
                     "False" => "false",
@@ -182,16 +183,16 @@ impl Plan {
                     text => text,
                 };
                 let text = json(text);
-                self.equality(field, &[&text, scalar]);
-                let (text, scalar) = (self.value(&text), self.value(scalar));
+                self.add_equality(field, &[&text, scalar]);
+                let (text, scalar) = (self.bind(&text), self.bind(scalar));
                 format!("{value} IN ({text}, {scalar})")
             }
-            (Column::Json(_), Test::Text(Relation::Unequal, text)) => {
-                format!("{value} <> {}", self.value(&json(text)))
+            (Column::Json(_), Predicate::Text(Operator::NotEqual, text)) => {
+                format!("{value} <> {}", self.bind(&json(text)))
             }
             (
                 Column::Text(_),
-                Test::In {
+                Predicate::In {
                     values,
                     is_in: true,
                 },
@@ -206,7 +207,7 @@ impl Plan {
     }
 
     /// Notes that a field has to be stored as one of these texts.
-    fn equality(&mut self, field: &Field, texts: &[&str]) {
+    fn add_equality(&mut self, field: &Field, texts: &[&str]) {
         let (table, name) = match field {
             // Some tags are columns of the run.
             _ if !self.columns.contains_key(field) => return,
@@ -226,12 +227,12 @@ fn json(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-fn is_no_number(bits: &str) -> String {
-    format!("({bits} & {}) > {INFINITE}", i64::MAX)
+fn is_nan_sql(bits: &str) -> String {
+    format!("({bits} & {}) > {INFINITY_BITS}", i64::MAX)
 }
 
 /// A number whose order among others is that of the given ones, as the SQL above makes it.
-fn ordered(number: f64) -> i64 {
+fn sort_key(number: f64) -> i64 {
     match number.to_bits() as i64 {
         bits if bits >= 0 => bits,
         bits => -1 - (bits + i64::MAX),
@@ -243,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_ordered_by_their_bits() {
+    fn sort_key_preserves_float_order() {
         let numbers = [
             f64::NEG_INFINITY,
             -2.5,
@@ -255,7 +256,7 @@ mod tests {
             2.5,
             f64::INFINITY,
         ];
-        assert!(numbers.map(ordered).is_sorted_by(|one, other| one < other));
-        assert_eq!(ordered(-0.0), ordered(0.0));
+        assert!(numbers.map(sort_key).is_sorted_by(|one, other| one < other));
+        assert_eq!(sort_key(-0.0), sort_key(0.0));
     }
 }

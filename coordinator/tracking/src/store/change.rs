@@ -1,7 +1,7 @@
 //! Changes that come in no journal and are no books: the API's own. The writer stores them in the same transactions.
 
 use super::handle::closed;
-use super::requests::{Change, Write};
+use super::requests::{Change, WriteRequest};
 use crate::database::Transaction;
 use crate::error::TrackingError;
 use crate::store::Tracking;
@@ -12,19 +12,19 @@ use tokio::sync::oneshot;
 const ESTIMATED_BYTES: usize = 1 << 20;
 
 /// What a change answers, and that it was refused. One that is refused has written nothing: others share its transaction.
-pub(crate) type Outcome<T> = Result<Result<T, TrackingError>, sqlx::Error>;
+pub(crate) type ChangeResult<T> = Result<Result<T, TrackingError>, sqlx::Error>;
 
-struct Job<T, F> {
+struct ChangeJob<T, F> {
     lock: String,
     work: Option<F>,
     outcome: Option<Result<T, TrackingError>>,
     reply: oneshot::Sender<Result<T, TrackingError>>,
 }
 
-impl<T, F> Change for Job<T, F>
+impl<T, F> Change for ChangeJob<T, F>
 where
     T: Send + 'static,
-    F: for<'a, 'c> FnOnce(&'a mut Transaction<'c>) -> BoxFuture<'a, Outcome<T>> + Send,
+    F: for<'a, 'c> FnOnce(&'a mut Transaction<'c>) -> BoxFuture<'a, ChangeResult<T>> + Send,
 {
     fn lock(&self) -> &str {
         &self.lock
@@ -46,7 +46,7 @@ where
         self.outcome = Some(Err(error));
     }
 
-    fn answer(self: Box<Self>) {
+    fn respond(self: Box<Self>) {
         let outcome = self.outcome.unwrap_or_else(|| Err(closed()));
         // Whoever has gone away does not need it.
         let _ = self.reply.send(outcome);
@@ -63,19 +63,19 @@ impl Tracking {
     ) -> Result<T, TrackingError>
     where
         T: Send + 'static,
-        F: for<'a, 'c> FnOnce(&'a mut Transaction<'c>) -> BoxFuture<'a, Outcome<T>>
+        F: for<'a, 'c> FnOnce(&'a mut Transaction<'c>) -> BoxFuture<'a, ChangeResult<T>>
             + Send
             + 'static,
     {
-        let _reservation = self.admit(ESTIMATED_BYTES)?;
-        let (reply, answer) = oneshot::channel();
-        self.write(Write::Change(Box::new(Job {
+        let _reservation = self.reserve_space(ESTIMATED_BYTES)?;
+        let (reply, response) = oneshot::channel();
+        self.write(WriteRequest::Change(Box::new(ChangeJob {
             lock: lock.into(),
             work: Some(work),
             outcome: None,
             reply,
         })))
         .await?;
-        answer.await.map_err(|_| closed())?
+        response.await.map_err(|_| closed())?
     }
 }

@@ -1,12 +1,12 @@
 //! The open store: one writing connection behind its task, a few that only read.
 
-use super::requests::{Append, Write};
-use crate::database::{Readers, Transaction};
+use super::requests::{Append, WriteRequest};
+use crate::database::{ReadPool, Transaction};
 use crate::disk_reserve::Reservation;
 use crate::error::TrackingError;
 use crate::journal::{self, Body, Record};
 use crate::names::is_tracked_run;
-use crate::views::{Appended, Author, Past, Registration};
+use crate::views::{AppendResult, AttemptFence, Author, Registration};
 use crate::{DiskReserve, MAX_CALL_BYTES};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,53 +17,53 @@ use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
 /// Journal bytes that may be in memory at once, over all callers: what a few calls of the largest size
 /// need. More callers wait, and their senders keep what they have on disk.
-const PENDING_BYTES: usize = 4 * MAX_CALL_BYTES;
+const MAX_PENDING_BYTES: usize = 4 * MAX_CALL_BYTES;
 /// Calls above this are parsed off the async threads: some 10 ms of JSON.
-const INLINE_PARSE_BYTES: usize = 128 << 10;
+const MAX_INLINE_PARSE_BYTES: usize = 128 << 10;
 
 /// Who gives the versions of models their numbers: the database may not be the only one that there was. `None`: the
 /// database itself. [`TrackingError::Invalid`]: the version may not be registered, and why.
-pub type Numbering = Arc<
+pub type VersionAllocator = Arc<
     dyn Fn(Registration) -> BoxFuture<'static, Result<Option<u64>, TrackingError>> + Send + Sync,
 >;
 
 /// The tracking store. Cheap to clone; the last clone dropped closes it once what waits is written.
 #[derive(Clone)]
 pub struct Tracking {
-    readers: Readers,
+    readers: ReadPool,
     /// Why the database does not answer, while it does not.
     outage: watch::Receiver<Option<TrackingError>>,
-    writes: mpsc::Sender<Write>,
+    writes: mpsc::Sender<WriteRequest>,
     pending: Arc<Semaphore>,
     changed: broadcast::Sender<String>,
-    is_a_part: bool,
+    is_partial: bool,
     reserve: Option<Arc<DiskReserve>>,
-    pub(crate) numbering: Option<Numbering>,
+    pub(crate) version_allocator: Option<VersionAllocator>,
 }
 
 impl Tracking {
     pub(crate) fn new(
-        readers: Readers,
+        readers: ReadPool,
         outage: watch::Receiver<Option<TrackingError>>,
-        writes: mpsc::Sender<Write>,
+        writes: mpsc::Sender<WriteRequest>,
         changed: broadcast::Sender<String>,
     ) -> Self {
         Self {
             readers,
             outage,
             writes,
-            pending: Arc::new(Semaphore::new(PENDING_BYTES >> 10)),
+            pending: Arc::new(Semaphore::new(MAX_PENDING_BYTES >> 10)),
             changed,
-            is_a_part: false,
+            is_partial: false,
             reserve: None,
-            numbering: None,
+            version_allocator: None,
         }
     }
 
     /// The same store, of a coordinator whose cluster has no common one: it keeps what leaves the
     /// outbox while this coordinator leads, and others have the rest.
-    pub fn keeping_a_part(mut self) -> Self {
-        self.is_a_part = true;
+    pub fn into_partial(mut self) -> Self {
+        self.is_partial = true;
         self
     }
 
@@ -74,7 +74,7 @@ impl Tracking {
     }
 
     /// Reserves disk space for a write. SQLite writes it twice: to its log, then to the database.
-    pub(crate) fn admit(&self, bytes: usize) -> Result<Option<Reservation>, TrackingError> {
+    pub(crate) fn reserve_space(&self, bytes: usize) -> Result<Option<Reservation>, TrackingError> {
         let admitted = self
             .reserve
             .as_ref()
@@ -83,14 +83,14 @@ impl Tracking {
     }
 
     /// The same store, whose models are numbered by somebody else.
-    pub fn numbered_by(mut self, numbering: Numbering) -> Self {
-        self.numbering = Some(numbering);
+    pub fn with_version_allocator(mut self, version_allocator: VersionAllocator) -> Self {
+        self.version_allocator = Some(version_allocator);
         self
     }
 
     /// Whether other coordinators have the rest of the books.
-    pub fn keeps_a_part(&self) -> bool {
-        self.is_a_part
+    pub fn is_partial(&self) -> bool {
+        self.is_partial
     }
 
     /// Stores journal lines of one writer of one run, each record once; see `docs/reference/journal.md`.
@@ -104,54 +104,61 @@ impl Tracking {
         author: &Author,
         writer: &str,
         lines: Bytes,
-    ) -> Result<Appended, TrackingError> {
-        self.append_past(run, author, writer, lines, Past::default())
+    ) -> Result<AppendResult, TrackingError> {
+        self.append_fenced(run, author, writer, lines, AttemptFence::default())
             .await
     }
 
     /// The same for an attempt that may be over.
-    pub async fn append_past(
+    pub async fn append_fenced(
         &self,
         run: &str,
         author: &Author,
         writer: &str,
         lines: Bytes,
-        past: Past,
-    ) -> Result<Appended, TrackingError> {
-        let all_are_theirs = |_| std::future::ready(Ok(BTreeSet::new()));
-        self.append(run, author, writer, lines, past, all_are_theirs)
+        fence: AttemptFence,
+    ) -> Result<AppendResult, TrackingError> {
+        let allow_all = |_| std::future::ready(Ok(BTreeSet::new()));
+        self.append(run, author, writer, lines, fence, allow_all)
             .await
     }
 
     /// [`append_journal`](Self::append_journal) from somebody who may name blobs that are not theirs: `foreign`
     /// chooses those among the ones that the records refer to. Such a record is answered with an error, or the author
     /// could read the blob through it.
-    pub async fn append_journal_of<Choosing>(
+    pub async fn append_journal_checked<Fut>(
         &self,
         run: &str,
         author: &Author,
         writer: &str,
         lines: Bytes,
-        foreign: impl FnOnce(BTreeSet<String>) -> Choosing,
-    ) -> Result<Appended, TrackingError>
+        forbidden: impl FnOnce(BTreeSet<String>) -> Fut,
+    ) -> Result<AppendResult, TrackingError>
     where
-        Choosing: Future<Output = Result<BTreeSet<String>, TrackingError>>,
+        Fut: Future<Output = Result<BTreeSet<String>, TrackingError>>,
     {
-        self.append(run, author, writer, lines, Past::default(), foreign)
-            .await
+        self.append(
+            run,
+            author,
+            writer,
+            lines,
+            AttemptFence::default(),
+            forbidden,
+        )
+        .await
     }
 
-    async fn append<Choosing>(
+    async fn append<Fut>(
         &self,
         run: &str,
         author: &Author,
         writer: &str,
         lines: Bytes,
-        past: Past,
-        foreign: impl FnOnce(BTreeSet<String>) -> Choosing,
-    ) -> Result<Appended, TrackingError>
+        fence: AttemptFence,
+        forbidden: impl FnOnce(BTreeSet<String>) -> Fut,
+    ) -> Result<AppendResult, TrackingError>
     where
-        Choosing: Future<Output = Result<BTreeSet<String>, TrackingError>>,
+        Fut: Future<Output = Result<BTreeSet<String>, TrackingError>>,
     {
         if !is_tracked_run(run) {
             return Err(TrackingError::Invalid(format!(
@@ -177,8 +184,8 @@ impl Tracking {
             .acquire_many(permits)
             .await
             .map_err(|_| closed())?;
-        let _reservation = self.admit(lines.len())?;
-        let mut records = if lines.len() > INLINE_PARSE_BYTES {
+        let _reservation = self.reserve_space(lines.len())?;
+        let mut records = if lines.len() > MAX_INLINE_PARSE_BYTES {
             tokio::task::spawn_blocking(move || journal::parse(&lines))
                 .await
                 .map_err(|error| TrackingError::Unavailable(error.to_string()))??
@@ -190,45 +197,45 @@ impl Tracking {
                 record.protect_log(run);
             }
         }
-        let named: BTreeSet<String> = records
+        let referenced: BTreeSet<String> = records
             .iter()
             .flat_map(Record::files)
             .map(|file| file.sha256.clone())
             .collect();
-        if !named.is_empty() {
-            let foreign = foreign(named).await?;
+        if !referenced.is_empty() {
+            let forbidden = forbidden(referenced).await?;
             records
                 .iter_mut()
-                .for_each(|record| record.refuse_files(&foreign));
+                .for_each(|record| record.reject_files(&forbidden));
         }
         for record in &mut records {
             // In a box: it would make the future of every call larger, and stacks are small.
-            Box::pin(self.number(run, author, writer, record)).await?;
+            Box::pin(self.assign_version(run, author, writer, record)).await?;
         }
-        let (reply, answer) = oneshot::channel();
-        self.write(Write::Append(Append {
+        let (reply, response) = oneshot::channel();
+        self.write(WriteRequest::Append(Append {
             run: run.to_owned(),
             author: author.clone(),
             writer: writer.to_owned(),
             records,
-            past,
+            fence,
             reply,
         }))
         .await?;
-        answer.await.map_err(|_| closed())?
+        response.await.map_err(|_| closed())?
     }
 
     /// Gives a record its number, if it registers a version of a model. One of another tenant's model has none: it is
     /// refused when it is stored.
-    async fn number(
+    async fn assign_version(
         &self,
         run: &str,
         author: &Author,
         writer: &str,
         record: &mut Record,
     ) -> Result<(), TrackingError> {
-        let (Some(numbering), Ok(Body::Model { name, version, .. })) =
-            (&self.numbering, &mut record.body)
+        let (Some(version_allocator), Ok(Body::Model { name, version, .. })) =
+            (&self.version_allocator, &mut record.body)
         else {
             return Ok(());
         };
@@ -243,8 +250,8 @@ impl Tracking {
             last_known,
             key: format!("{run}/{writer}/{}", record.sequence),
         };
-        match numbering(registration).await {
-            Err(TrackingError::Invalid(why)) => record.body = Err(why),
+        match version_allocator(registration).await {
+            Err(TrackingError::Invalid(reason)) => record.body = Err(reason),
             numbered => *version = numbered?,
         }
         Ok(())
@@ -253,15 +260,15 @@ impl Tracking {
     /// Stores outbox records, each once by its sequence, and answers up to where they may be forgotten:
     /// the last of them. Without any it answers with the watermark. Records at or below the watermark
     /// are there already and skipped; records of another history than the one in the books are refused. For
-    /// records that the outbox has forgotten and the books lack, see [`Tracking::books_gap`].
+    /// records that the outbox has forgotten and the books lack, see [`Tracking::accounting_gap`].
     pub async fn export(&self, records: &[OutboxRecord]) -> Result<u64, TrackingError> {
-        let (reply, answer) = oneshot::channel();
-        self.write(Write::Export {
+        let (reply, response) = oneshot::channel();
+        self.write(WriteRequest::Export {
             records: records.to_vec(),
             reply,
         })
         .await?;
-        answer.await.map_err(|_| closed())?
+        response.await.map_err(|_| closed())?
     }
 
     /// Run ids whose tracking changed through this process, told after the commit. What another
@@ -271,14 +278,14 @@ impl Tracking {
     }
 
     /// Whether the database is away: what is recorded waits for it on the nodes.
-    pub fn is_away(&self) -> bool {
+    pub fn is_unavailable(&self) -> bool {
         self.outage.borrow().is_some()
     }
 
     /// Closes the store: what was handed over is written, then the files are let go.
     pub async fn close(self) {
         let (reply, done) = oneshot::channel();
-        if self.write(Write::Close { reply }).await.is_ok() {
+        if self.write(WriteRequest::Close { reply }).await.is_ok() {
             // An error means that the writer is gone already.
             let _ = done.await;
         }
@@ -293,7 +300,7 @@ impl Tracking {
         Ok(self.readers.begin().await?)
     }
 
-    pub(crate) async fn write(&self, write: Write) -> Result<(), TrackingError> {
+    pub(crate) async fn write(&self, write: WriteRequest) -> Result<(), TrackingError> {
         self.writes.send(write).await.map_err(|_| closed())
     }
 }

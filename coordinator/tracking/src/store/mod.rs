@@ -4,4 +4,4 @@ pub(crate) mod change;
 pub(crate) mod handle;
 pub(crate) mod requests;
 
-pub use handle::{Numbering, Tracking};
+pub use handle::{Tracking, VersionAllocator};

@@ -3,17 +3,17 @@
 use crate::database::Transaction;
 use crate::error::TrackingError;
 use crate::journal::Record;
-use crate::views::{Appended, Author, Past};
+use crate::views::{AppendResult, AttemptFence, Author};
 use futures::future::BoxFuture;
 use platform_spec::OutboxRecord;
 use tokio::sync::oneshot;
 
 /// What is locked to number a version of a model, and to write to the books.
-pub(crate) const MODELS: &str = "models";
+pub(crate) const MODELS_LOCK: &str = "models";
 
-pub(crate) const BOOKS: &str = "books";
+pub(crate) const ACCOUNTING_LOCK: &str = "books";
 
-pub(crate) enum Write {
+pub(crate) enum WriteRequest {
     Append(Append),
     Export {
         records: Vec<OutboxRecord>,
@@ -30,8 +30,8 @@ pub(crate) struct Append {
     pub author: Author,
     pub writer: String,
     pub records: Vec<Record>,
-    pub past: Past,
-    pub reply: oneshot::Sender<Result<Appended, TrackingError>>,
+    pub fence: AttemptFence,
+    pub reply: oneshot::Sender<Result<AppendResult, TrackingError>>,
 }
 
 /// A change on its way through the writer.
@@ -49,5 +49,5 @@ pub(crate) trait Change: Send {
     fn fail(&mut self, error: TrackingError);
 
     /// Answers whoever asked for it.
-    fn answer(self: Box<Self>);
+    fn respond(self: Box<Self>);
 }

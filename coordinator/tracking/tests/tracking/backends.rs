@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 /// A database that one test has to itself.
-pub enum Place {
+pub enum TestDatabase {
     Sqlite(TempDir),
     Postgres(String),
 }
 
-impl Place {
+impl TestDatabase {
     pub fn sqlite() -> Option<Self> {
         Some(Self::Sqlite(tempfile::tempdir().unwrap()))
     }
@@ -62,7 +62,7 @@ impl Place {
     }
 
     /// One number, asked for behind the store's back.
-    pub async fn number(&self, statement: &'static str) -> i64 {
+    pub async fn query_scalar(&self, statement: &'static str) -> i64 {
         match self {
             Self::Sqlite(_) => {
                 let url = format!("sqlite://{}", self.file().unwrap().display());
@@ -102,7 +102,7 @@ impl Session {
     }
 }
 
-impl Drop for Place {
+impl Drop for TestDatabase {
     fn drop(&mut self) {
         if let Self::Postgres(url) = self
             && let Some(server) = Postgres::shared()

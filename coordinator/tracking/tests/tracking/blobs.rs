@@ -1,11 +1,11 @@
 //! Blobs are whole and what their name says, or they are not there.
 
-use crate::durability::faults::fill;
+use crate::durability::faults::fill_disk;
 use bytes::Bytes;
-use coordinator_tracking::{BlobError, BlobStore, Stored};
+use coordinator_tracking::{BlobError, BlobStore, PutOutcome};
 use futures::future::join_all;
 use futures::{TryStreamExt, stream};
-use platform_e2e::{Answer, Load, ReadOnly, small_disk};
+use platform_e2e::{Load, ReadOnly, WriteOutcome, small_disk};
 use sha2::{Digest, Sha256};
 use std::path::Path;
 
@@ -13,21 +13,21 @@ use std::path::Path;
 const HELLO: &str = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-fn bytes(pieces: &[&'static str]) -> impl futures::Stream<Item = Result<Bytes, String>> + use<> {
+fn bytes(chunks: &[&'static str]) -> impl futures::Stream<Item = Result<Bytes, String>> + use<> {
     stream::iter(
-        pieces
+        chunks
             .iter()
-            .map(|piece| Ok(Bytes::from_static(piece.as_bytes())))
+            .map(|chunk| Ok(Bytes::from_static(chunk.as_bytes())))
             .collect::<Vec<_>>(),
     )
 }
 
 async fn read(store: &BlobStore, sha256: &str) -> Result<Vec<u8>, BlobError> {
-    let pieces: Vec<Bytes> = store.get(sha256).await?.try_collect().await?;
-    Ok(pieces.concat())
+    let chunks: Vec<Bytes> = store.get(sha256).await?.try_collect().await?;
+    Ok(chunks.concat())
 }
 
-fn address(bytes: &[u8]) -> String {
+fn sha256_hex(bytes: &[u8]) -> String {
     let hash = Sha256::digest(bytes);
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -46,7 +46,7 @@ fn files(folder: &Path) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_was_put_is_read_back_and_put_again_is_harmless() {
+async fn put_round_trips_and_is_idempotent() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     assert!(!store.exists(HELLO).await.unwrap());
@@ -56,7 +56,7 @@ async fn what_was_put_is_read_back_and_put_again_is_harmless() {
         .unwrap();
     assert_eq!(
         put,
-        Stored {
+        PutOutcome {
             size_bytes: 5,
             existed: false
         }
@@ -66,7 +66,7 @@ async fn what_was_put_is_read_back_and_put_again_is_harmless() {
     let put = store.put(HELLO, bytes(&["hello"]), 5).await.unwrap();
     assert_eq!(
         put,
-        Stored {
+        PutOutcome {
             size_bytes: 5,
             existed: true
         }
@@ -80,7 +80,7 @@ async fn what_was_put_is_read_back_and_put_again_is_harmless() {
 }
 
 #[tokio::test]
-async fn a_refused_or_broken_upload_leaves_nothing_behind() {
+async fn failed_upload_leaves_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     let wrong = store.put(HELLO, bytes(&["hullo"]), 5).await;
@@ -89,7 +89,7 @@ async fn a_refused_or_broken_upload_leaves_nothing_behind() {
     assert!(matches!(long, Err(BlobError::TooLarge { limit_bytes: 4 })));
     let broken = stream::iter([Ok(Bytes::from_static(b"hel")), Err("reset by peer")]);
     let broken = store.put(HELLO, broken, 5).await;
-    assert!(matches!(broken, Err(BlobError::Source(why)) if why == "reset by peer"));
+    assert!(matches!(broken, Err(BlobError::Source(reason)) if reason == "reset by peer"));
     assert!(!store.exists(HELLO).await.unwrap());
     assert_eq!(files(folder.path()), Vec::<String>::new());
     assert!(matches!(
@@ -99,7 +99,7 @@ async fn a_refused_or_broken_upload_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn only_content_addresses_are_names() {
+async fn rejects_names_that_are_not_sha256_hashes() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     for bad in [
@@ -128,7 +128,7 @@ async fn only_content_addresses_are_names() {
 }
 
 #[tokio::test]
-async fn an_upload_that_a_kill_cut_short_is_never_seen_and_is_removed() {
+async fn open_removes_partial_uploads() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     store.put(HELLO, bytes(&["hello"]), 5).await.unwrap();
@@ -143,7 +143,7 @@ async fn an_upload_that_a_kill_cut_short_is_never_seen_and_is_removed() {
 }
 
 #[tokio::test]
-async fn a_blob_that_the_disk_has_damaged_is_told_of_and_can_be_stored_again() {
+async fn corrupt_blob_is_reported_and_can_be_reuploaded() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     let file = folder.path().join("2c").join(&HELLO[2..]);
@@ -163,7 +163,7 @@ async fn a_blob_that_the_disk_has_damaged_is_told_of_and_can_be_stored_again() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_whole_whatever_the_disk_did_to_it_before() {
+async fn put_repairs_truncated_corrupt_or_deleted_blob() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     let blobs: Vec<Bytes> = (0..24_u8)
@@ -171,13 +171,16 @@ async fn what_was_acknowledged_is_whole_whatever_the_disk_did_to_it_before() {
         .collect();
     let put = async |blob: &Bytes| {
         let content = stream::iter([Ok::<_, String>(blob.clone())]);
-        store.put(&address(blob), content, u64::MAX).await.unwrap();
+        store
+            .put(&sha256_hex(blob), content, u64::MAX)
+            .await
+            .unwrap();
     };
     for round in 0..5 {
         // Each twice at once, as by two runs with the same weights.
         join_all(blobs.iter().chain(&blobs).map(&put)).await;
         for (number, blob) in blobs.iter().enumerate() {
-            let sha256 = address(blob);
+            let sha256 = sha256_hex(blob);
             assert_eq!(read(&store, &sha256).await.unwrap(), *blob, "{round}");
             let file = folder.path().join(&sha256[..2]).join(&sha256[2..]);
             match (number + round) % 4 {
@@ -191,11 +194,11 @@ async fn what_was_acknowledged_is_whole_whatever_the_disk_did_to_it_before() {
 }
 
 #[tokio::test]
-async fn who_still_reads_a_damaged_blob_does_not_set_the_one_aside_that_was_stored_since() {
+async fn stale_reader_does_not_quarantine_repaired_blob() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     let blob = Bytes::from(vec![7; 400_000]);
-    let sha256 = address(&blob);
+    let sha256 = sha256_hex(&blob);
     let file = folder.path().join(&sha256[..2]).join(&sha256[2..]);
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(&file, vec![8; 400_000]).unwrap();
@@ -213,74 +216,79 @@ async fn who_still_reads_a_damaged_blob_does_not_set_the_one_aside_that_was_stor
 enum Fault {
     Full,
     ReadOnly,
-    Cut,
-    Changed,
+    Truncation,
+    BitFlip,
 }
 
 #[test]
-fn a_disk_that_fails_under_load_loses_no_blob_without_saying_which() {
+fn disk_faults_under_load_never_lose_blobs_silently() {
     if let Some(disk) = small_disk(256) {
-        for fault in [Fault::Full, Fault::ReadOnly, Fault::Cut, Fault::Changed] {
-            fail(&disk, fault);
+        for fault in [
+            Fault::Full,
+            Fault::ReadOnly,
+            Fault::Truncation,
+            Fault::BitFlip,
+        ] {
+            run_with_fault(&disk, fault);
         }
     }
 }
 
 /// The blob with this number of one sender.
-fn sent(sender: usize, number: u64) -> Bytes {
+fn test_blob(sender: usize, number: u64) -> Bytes {
     format!("{number} of {sender}, ").repeat(1000).into()
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn fail(disk: &Path, fault: Fault) {
+async fn run_with_fault(disk: &Path, fault: Fault) {
     let folder = disk.join("blobs");
     let store = BlobStore::open(&folder).await.unwrap();
     let put = async |sender, number| {
-        let blob = sent(sender, number);
+        let blob = test_blob(sender, number);
         let content = stream::iter([Ok::<_, String>(blob.clone())]);
-        match store.put(&address(&blob), content, u64::MAX).await {
-            Ok(_) => Answer::Kept(number),
-            Err(BlobError::DiskFull) if fault == Fault::Full => Answer::Refused,
-            Err(BlobError::Unavailable(_)) if fault == Fault::ReadOnly => Answer::Refused,
-            Err(error) => Answer::Failed(error.to_string()),
+        match store.put(&sha256_hex(&blob), content, u64::MAX).await {
+            Ok(_) => WriteOutcome::Acknowledged(number),
+            Err(BlobError::DiskFull) if fault == Fault::Full => WriteOutcome::Rejected,
+            Err(BlobError::Unavailable(_)) if fault == Fault::ReadOnly => WriteOutcome::Rejected,
+            Err(error) => WriteOutcome::Failed(error.to_string()),
         }
     };
     let load = Load::during(4, put, async |load| {
         match fault {
             Fault::Full => {
-                fill(&disk.join("filler"));
-                load.is_refused().await;
+                fill_disk(&disk.join("filler"));
+                load.wait_for_rejections().await;
                 std::fs::remove_file(disk.join("filler")).unwrap();
             }
             Fault::ReadOnly => {
                 let _locked = ReadOnly::new(&folder);
-                load.is_refused().await;
+                load.wait_for_rejections().await;
             }
-            Fault::Cut | Fault::Changed => {
+            Fault::Truncation | Fault::BitFlip => {
                 for sender in 0..4 {
-                    let sha256 = address(&sent(sender, 2));
+                    let sha256 = sha256_hex(&test_blob(sender, 2));
                     let file = folder.join(&sha256[..2]).join(&sha256[2..]);
                     let mut bytes = std::fs::read(&file).unwrap();
                     match fault {
-                        Fault::Cut => bytes.truncate(5000),
+                        Fault::Truncation => bytes.truncate(5000),
                         _ => bytes[5000] ^= 1,
                     }
                     std::fs::write(&file, bytes).unwrap();
                 }
             }
         }
-        load.is_kept().await;
+        load.wait_for_acks().await;
     })
     .await;
     assert_eq!(load.failures(), [] as [&str; 0], "{fault:?}");
-    let is_damaged = matches!(fault, Fault::Cut | Fault::Changed);
-    for (sender, kept) in load.kept().into_iter().enumerate() {
-        for number in 1..=kept {
-            let blob = sent(sender, number);
-            match read(&store, &address(&blob)).await {
+    let is_damaged = matches!(fault, Fault::Truncation | Fault::BitFlip);
+    for (sender, acked) in load.acknowledged().into_iter().enumerate() {
+        for number in 1..=acked {
+            let blob = test_blob(sender, number);
+            match read(&store, &sha256_hex(&blob)).await {
                 Ok(bytes) => assert_eq!(bytes, blob),
                 Err(BlobError::Damaged { sha256, .. }) if is_damaged && number == 2 => {
-                    assert_eq!(sha256, address(&blob));
+                    assert_eq!(sha256, sha256_hex(&blob));
                 }
                 lost => panic!("{fault:?}, blob {number} of {sender}: {lost:?}"),
             }
@@ -295,7 +303,7 @@ async fn fail(disk: &Path, fault: Fault) {
 }
 
 #[tokio::test]
-async fn two_uploads_of_the_same_bytes_at_once_both_succeed() {
+async fn concurrent_identical_uploads_both_succeed() {
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
     let (one, other) = tokio::join!(
@@ -308,13 +316,13 @@ async fn two_uploads_of_the_same_bytes_at_once_both_succeed() {
 }
 
 #[tokio::test]
-async fn a_large_blob_streams_through_in_pieces() {
-    let piece = Bytes::from(vec![7_u8; 300_000]);
-    let sha256 = address(&vec![7; 9_000_000]);
+async fn large_blob_is_streamed_in_chunks() {
+    let chunk = Bytes::from(vec![7_u8; 300_000]);
+    let sha256 = sha256_hex(&vec![7; 9_000_000]);
     let folder = tempfile::tempdir().unwrap();
     let store = BlobStore::open(folder.path()).await.unwrap();
-    let pieces = stream::iter((0..30).map(|_| Ok::<_, String>(piece.clone())));
-    let put = store.put(&sha256, pieces, u64::MAX).await.unwrap();
+    let chunks = stream::iter((0..30).map(|_| Ok::<_, String>(chunk.clone())));
+    let put = store.put(&sha256, chunks, u64::MAX).await.unwrap();
     assert_eq!(put.size_bytes, 9_000_000);
     assert_eq!(read(&store, &sha256).await.unwrap(), vec![7_u8; 9_000_000]);
 }

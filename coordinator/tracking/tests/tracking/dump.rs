@@ -1,7 +1,7 @@
 //! A dump restores the same rows, within one kind of database and between the two.
 
 use crate::accounting::restore::submitted;
-use crate::backends::{Place, on_each_database};
+use crate::backends::{TestDatabase, on_each_database};
 use crate::{ana, append, points_line, steps};
 use bytes::Bytes;
 use coordinator_tracking::{Tracking, TrackingError, check_dump};
@@ -19,7 +19,7 @@ async fn dump(tracking: &Tracking) -> String {
 
 /// A dump of an SQLite with every column type, and more rows than one insert takes.
 async fn sample() -> String {
-    let source = Place::sqlite().unwrap();
+    let source = TestDatabase::sqlite().unwrap();
     let tracking = source.open().await;
     let records: Vec<_> = (1..=450).map(|sequence| submitted(sequence, 10)).collect();
     tracking.export(&records).await.unwrap();
@@ -34,28 +34,27 @@ async fn sample() -> String {
     dump(&tracking).await
 }
 
-async fn restore(place: &Place, dump: &str, outbox_sequence: u64) -> Result<(), TrackingError> {
-    place
-        .database()
+async fn restore(db: &TestDatabase, dump: &str, outbox_sequence: u64) -> Result<(), TrackingError> {
+    db.database()
         .restore(&mut dump.as_bytes(), outbox_sequence)
         .await
 }
 
-async fn a_dump_survives_a_round_trip(place: Place) {
+async fn dump_and_restore_round_trip(db: TestDatabase) {
     let original = sample().await;
-    restore(&place, &original, 450).await.unwrap();
-    let tracking = place.open().await;
+    restore(&db, &original, 450).await.unwrap();
+    let tracking = db.open().await;
     assert_eq!(steps(&tracking, "loss").await, [0, 1, 2]);
     assert_eq!(tracking.referenced_blobs().await.unwrap(), [[0; 32]].into());
 
-    let back = Place::sqlite().unwrap();
+    let back = TestDatabase::sqlite().unwrap();
     restore(&back, &dump(&tracking).await, 450).await.unwrap();
     assert_eq!(dump(&back.open().await).await, original);
     let tables =
         "SELECT COUNT(*) FROM sqlite_master WHERE type = 'table' AND name <> '_sqlx_migrations'";
     assert_eq!(
         original.matches("\"table\":").count() as i64,
-        back.number(tables).await
+        back.query_scalar(tables).await
     );
 
     // Generated ids continue after the restored ones.
@@ -66,17 +65,17 @@ async fn a_dump_survives_a_round_trip(place: Place) {
         .unwrap();
 }
 
-async fn a_restore_is_atomic_and_matches_the_snapshot(place: Place) {
+async fn restore_is_atomic_and_matches_snapshot(db: TestDatabase) {
     let original = sample().await;
     let (truncated, _) = original.trim_end().rsplit_once('\n').unwrap();
     assert!(check_dump(&mut truncated.as_bytes()).is_err());
-    let error = restore(&place, truncated, 2).await.unwrap_err();
+    let error = restore(&db, truncated, 2).await.unwrap_err();
     assert!(error.to_string().contains("truncated"), "{error}");
 
-    restore(&place, &original, 2).await.unwrap();
-    let again = restore(&place, &original, 2).await;
+    restore(&db, &original, 2).await.unwrap();
+    let again = restore(&db, &original, 2).await;
     assert!(matches!(again, Err(TrackingError::Exists(_))), "{again:?}");
     // The restored state makes another record 3.
-    assert_eq!(place.open().await.export(&[submitted(3, 99)]).await, Ok(3));
-    assert_eq!(place.number("SELECT COUNT(*) FROM audit").await, 3);
+    assert_eq!(db.open().await.export(&[submitted(3, 99)]).await, Ok(3));
+    assert_eq!(db.query_scalar("SELECT COUNT(*) FROM audit").await, 3);
 }

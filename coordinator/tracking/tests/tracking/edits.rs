@@ -1,8 +1,8 @@
 //! What the API changes without a journal.
 
-use crate::backends::{Place, on_each_database};
+use crate::backends::{TestDatabase, on_each_database};
 use crate::{ana, append, points_line};
-use coordinator_tracking::{Batch, Edits, NewRun, NewVersion, Tracking, TrackingError, Which};
+use coordinator_tracking::{Batch, Edits, NewRun, NewVersion, Selector, Tracking, TrackingError};
 use platform_spec::tracking::{Artifact, Point};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -45,8 +45,8 @@ fn batch(metrics: &[(String, Point)], lr: &str) -> Batch {
     }
 }
 
-async fn a_call_is_stored_whole_or_not_at_all_and_once(place: Place) {
-    let tracking = place.open().await;
+async fn log_batch_is_atomic_and_idempotent(db: TestDatabase) {
+    let tracking = db.open().await;
     tracking.create_run(new("run-1")).await.unwrap();
     let points = [
         point(5, 10, 3.0),
@@ -61,10 +61,10 @@ async fn a_call_is_stored_whole_or_not_at_all_and_once(place: Place) {
             .unwrap();
     }
     let other = batch(&[point(10, 100, 0.0)], "0.2");
-    let refused = tracking.log_batch("run-1", other).await;
+    let rejected = tracking.log_batch("run-1", other).await;
     assert!(
-        matches!(&refused, Err(TrackingError::Invalid(why)) if why.contains("is \"0.1\" already")),
-        "{refused:?}"
+        matches!(&rejected, Err(TrackingError::Invalid(reason)) if reason.contains("is \"0.1\" already")),
+        "{rejected:?}"
     );
     let run = tracking.run("run-1").await.unwrap().unwrap();
     assert_eq!(run.summary.name, "0.1");
@@ -79,13 +79,13 @@ async fn a_call_is_stored_whole_or_not_at_all_and_once(place: Place) {
     assert_eq!((steps.as_slice(), total), ([9, 6].as_slice(), 4));
     let missing = tracking.log_batch("run-2", Batch::default()).await;
     assert!(
-        matches!(missing, Err(TrackingError::Missing(_))),
+        matches!(missing, Err(TrackingError::NotFound(_))),
         "{missing:?}"
     );
 }
 
-async fn a_run_that_its_node_has_measured_begins_once(place: Place) {
-    let tracking = place.open().await;
+async fn run_with_existing_node_metrics_is_created_once(db: TestDatabase) {
+    let tracking = db.open().await;
     append(&tracking, "agent-1", &points_line(1, "gpu", 0, 1))
         .await
         .unwrap();
@@ -112,14 +112,14 @@ fn version(run: &str, above: u64) -> NewVersion {
     }
 }
 
-async fn numbers(tracking: &Tracking, name: &str) -> Vec<u64> {
+async fn version_numbers(tracking: &Tracking, name: &str) -> Vec<u64> {
     let model = tracking.model(name).await.unwrap();
     let versions = model.map_or_else(Vec::new, |model| model.versions);
     versions.iter().map(|version| version.version).collect()
 }
 
-async fn models_are_numbered_on_and_take_their_documents_along(place: Place) {
-    let tracking = place.open().await;
+async fn model_rename_and_delete_cascade_to_documents(db: TestDatabase) {
+    let tracking = db.open().await;
     tracking.create_model("Churn", "research").await.unwrap();
     let again = tracking.create_model("Churn", "research").await;
     assert!(matches!(again, Err(TrackingError::Exists(_))), "{again:?}");
@@ -135,32 +135,38 @@ async fn models_are_numbered_on_and_take_their_documents_along(place: Place) {
     };
     let kind = "model-version";
     tracking
-        .change_documents(kind, Which::One("Churn/2"), put)
+        .update_documents(kind, Selector::Id("Churn/2"), put)
         .await
         .unwrap();
     tracking.remove_model("Churn", Some(1)).await.unwrap();
     tracking.rename_model("Churn", "Left").await.unwrap();
-    assert_eq!(numbers(&tracking, "Left").await, [2]);
-    let kept = tracking.documents(kind, Which::Of("Left")).await.unwrap();
+    assert_eq!(version_numbers(&tracking, "Left").await, [2]);
+    let stored = tracking
+        .documents(kind, Selector::Scope("Left"))
+        .await
+        .unwrap();
     assert_eq!(
-        kept.iter().map(|one| one.id.as_str()).collect::<Vec<_>>(),
+        stored.iter().map(|one| one.id.as_str()).collect::<Vec<_>>(),
         ["Left/2"]
     );
     tracking.remove_model("Left", None).await.unwrap();
     assert_eq!(
-        tracking.documents(kind, Which::Of("Left")).await.unwrap(),
+        tracking
+            .documents(kind, Selector::Scope("Left"))
+            .await
+            .unwrap(),
         []
     );
     assert_eq!(tracking.model_owner("Left").await.unwrap(), None);
     // Runs that refer to nothing are shown to nobody.
-    let all = crate::found(&tracking, &crate::newest(9, None))
+    let all = crate::search_ids(&tracking, &crate::newest(9, None))
         .await
         .unwrap();
     assert_eq!(all, ["run-1"]);
 }
 
-async fn documents_change_as_a_whole(place: Place) {
-    let tracking = place.open().await;
+async fn document_updates_are_atomic(db: TestDatabase) {
+    let tracking = db.open().await;
     let count = async |id: &'static str| {
         let add = move |found: Vec<coordinator_tracking::Document>, _| {
             let before = found
@@ -170,7 +176,7 @@ async fn documents_change_as_a_whole(place: Place) {
             Ok((Edits::default().put(id, "all", &body)?, before + 1))
         };
         tracking
-            .change_documents("counter", Which::One(id), add)
+            .update_documents("counter", Selector::Id(id), add)
             .await
     };
     let counted = futures::future::join_all((0..20).map(|_| count("a"))).await;
@@ -178,18 +184,18 @@ async fn documents_change_as_a_whole(place: Place) {
     count("b").await.unwrap();
     let ids = ["a", "b", "c"];
     let found = tracking
-        .documents("counter", Which::Each(&ids))
+        .documents("counter", Selector::Ids(&ids))
         .await
         .unwrap();
     assert_eq!(found.len(), 2);
-    let refuse = |found: Vec<_>, total| {
+    let reject = |found: Vec<_>, total| {
         Err::<(Edits, ()), _>(TrackingError::Invalid(format!(
             "{} of {total}",
             found.len()
         )))
     };
-    let refused = tracking
-        .change_documents("counter", Which::Of("all"), refuse)
+    let rejected = tracking
+        .update_documents("counter", Selector::Scope("all"), reject)
         .await;
-    assert_eq!(refused, Err(TrackingError::Invalid("2 of 2".to_owned())));
+    assert_eq!(rejected, Err(TrackingError::Invalid("2 of 2".to_owned())));
 }

@@ -1,10 +1,10 @@
 //! What an attempt that is over may still say: what it recorded while it held its devices, and nothing that is the next
 //! attempt's to say.
 
-use crate::backends::{Place, on_each_database};
+use crate::backends::{TestDatabase, on_each_database};
 use crate::{ana, append, points_line, steps};
 use bytes::Bytes;
-use coordinator_tracking::{Past, Tracking};
+use coordinator_tracking::{AttemptFence, Tracking};
 
 on_each_database!(
     what_was_recorded_before_the_end_is_taken_and_nothing_after_it,
@@ -14,18 +14,18 @@ on_each_database!(
 /// As [`points_line`] has them: the time of the point with this number.
 const FIRST_US: u64 = 1_700_000_000_000_000;
 
-async fn append_past(tracking: &Tracking, lines: &str, past: Past) -> (u64, String) {
+async fn append_fenced(tracking: &Tracking, lines: &str, fence: AttemptFence) -> (u64, String) {
     let lines = Bytes::copy_from_slice(lines.as_bytes());
     let appended = tracking
-        .append_past("run-1", &ana("research"), "w-old", lines, past)
+        .append_fenced("run-1", &ana("research"), "w-old", lines, fence)
         .await
         .unwrap();
     (appended.watermark, appended.results.concat())
 }
 
-async fn what_was_recorded_before_the_end_is_taken_and_nothing_after_it(place: Place) {
-    let tracking = place.open().await;
-    let past = Past {
+async fn accepts_only_records_written_before_attempt_ended(db: TestDatabase) {
+    let tracking = db.open().await;
+    let fence = AttemptFence {
         until_us: Some(FIRST_US + 3),
         is_superseded: true,
     };
@@ -34,25 +34,25 @@ async fn what_was_recorded_before_the_end_is_taken_and_nothing_after_it(place: P
     };
     let before = points_line(1, "loss", 0, 3) + &tag(2, "before");
     assert_eq!(
-        append_past(&tracking, &before, past).await,
+        append_fenced(&tracking, &before, fence).await,
         (2, String::new())
     );
     // Also where something else is wrong with it.
     let late = points_line(3, "loss", 3, 3).replace("[\"loss\"]", "[\"loss\",\"\"]");
-    let (watermark, results) = append_past(&tracking, &late, past).await;
+    let (watermark, results) = append_fenced(&tracking, &late, fence).await;
     assert!(results.contains("empty name"), "{results}");
     assert_eq!(watermark, 3, "it is not sent for ever");
     assert!(results.contains("had lost its node"), "{results}");
     // Nothing in it says when it was written, but what stands before it was late.
-    let (_, results) = append_past(&tracking, &tag(4, "after"), past).await;
+    let (_, results) = append_fenced(&tracking, &tag(4, "after"), fence).await;
     assert!(results.contains("had lost its node"), "{results}");
     assert_eq!(steps(&tracking, "loss").await, [0, 1, 2, 3]);
     let run = tracking.run("run-1").await.unwrap().unwrap();
     assert_eq!(run.summary.tags["at"], "before");
 }
 
-async fn an_earlier_attempt_writes_nothing_over_what_the_next_has_said(place: Place) {
-    let tracking = place.open().await;
+async fn superseded_attempt_does_not_overwrite_newer_attempt(db: TestDatabase) {
+    let tracking = db.open().await;
     let file = |sequence, path: &str, digit: &str| {
         let sha256 = digit.repeat(64);
         format!(
@@ -69,11 +69,11 @@ async fn an_earlier_attempt_writes_nothing_over_what_the_next_has_said(place: Pl
         + &file(4, "only-then.txt", "a")
         + &points_line(5, "loss", 0, 2)
         + "{\"s\":6,\"k\":\"close\",\"status\":\"failed\",\"error\":\"lost\",\"ended_us\":9}\n";
-    let past = Past {
+    let fence = AttemptFence {
         until_us: None,
         is_superseded: true,
     };
-    assert_eq!(append_past(&tracking, &earlier, past).await.0, 6);
+    assert_eq!(append_fenced(&tracking, &earlier, fence).await.0, 6);
     let run = tracking.run("run-1").await.unwrap().unwrap();
     let summary = &run.summary;
     assert_eq!(

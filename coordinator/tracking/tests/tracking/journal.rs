@@ -1,9 +1,9 @@
 //! What a journal means: each record once, in order, and a bad one never blocks the good.
 
-use crate::backends::{Place, on_each_database};
-use crate::{ana, append, found, newest, points_line, steps};
+use crate::backends::{TestDatabase, on_each_database};
+use crate::{ana, append, newest, points_line, search_ids, steps};
 use bytes::Bytes;
-use coordinator_tracking::{MAX_CALL_BYTES, Numbering, TrackingError};
+use coordinator_tracking::{MAX_CALL_BYTES, TrackingError, VersionAllocator};
 use platform_spec::tracking::Progress;
 use std::sync::Arc;
 
@@ -39,8 +39,8 @@ fn model_line(sequence: u64, name: &str) -> String {
     ) + "\n"
 }
 
-async fn a_run_is_told_by_its_records(place: Place) {
-    let tracking = place.open().await;
+async fn journal_records_populate_run(db: TestDatabase) {
+    let tracking = db.open().await;
     let mut changed = tracking.changed();
     let lines = format!(
         "{OPEN}\n{}{}\n{}\n{}\n{}\n{}{}\n",
@@ -83,12 +83,21 @@ async fn a_run_is_told_by_its_records(place: Place) {
     assert_eq!(metrics, run.metrics);
     assert_eq!(progress, run.summary.progress);
     assert_eq!(tracking.run("run-2").await.unwrap(), None);
-    assert_eq!(tracking.tagged("team", "vision").await.unwrap(), ["run-1"]);
-    assert!(tracking.tagged("team", "nlp").await.unwrap().is_empty());
+    assert_eq!(
+        tracking.runs_with_tag("team", "vision").await.unwrap(),
+        ["run-1"]
+    );
+    assert!(
+        tracking
+            .runs_with_tag("team", "nlp")
+            .await
+            .unwrap()
+            .is_empty()
+    );
 }
 
-async fn lines_sent_again_are_skipped_and_a_half_new_call_takes_its_new_half(place: Place) {
-    let tracking = place.open().await;
+async fn resent_lines_are_skipped_and_new_lines_stored(db: TestDatabase) {
+    let tracking = db.open().await;
     let one = points_line(1, "a", 0, 2);
     let two = points_line(2, "a", 2, 2);
     let three = points_line(3, "a", 4, 2);
@@ -117,8 +126,8 @@ async fn lines_sent_again_are_skipped_and_a_half_new_call_takes_its_new_half(pla
     assert_eq!(steps(&tracking, "a").await, [0, 1, 2, 3, 4, 5]);
 }
 
-async fn records_that_a_sender_lost_are_answered_as_such_and_leave_no_gap(place: Place) {
-    let tracking = place.open().await;
+async fn lost_records_are_reported_and_leave_no_gap(db: TestDatabase) {
+    let tracking = db.open().await;
     let lost = |first, through| {
         format!("{{\"s\":{first},\"through\":{through},\"k\":\"lost\",\"why\":\"the disk\"}}\n")
     };
@@ -141,12 +150,12 @@ async fn records_that_a_sender_lost_are_answered_as_such_and_leave_no_gap(place:
     // No other kind stands for more than itself, and none for more than there can be.
     let other = "{\"s\":13,\"through\":99,\"k\":\"tags\",\"tags\":{}}\n";
     assert_eq!(append(&tracking, "w-1", other).await.unwrap().0, 13);
-    let absurd = lost(14, u64::MAX);
-    assert_eq!(append(&tracking, "w-1", &absurd).await.unwrap().0, 14);
+    let out_of_range = lost(14, u64::MAX);
+    assert_eq!(append(&tracking, "w-1", &out_of_range).await.unwrap().0, 14);
 }
 
-async fn a_gap_is_refused_whole_and_names_the_watermark(place: Place) {
-    let tracking = place.open().await;
+async fn gap_rejects_entire_call_and_reports_watermark(db: TestDatabase) {
+    let tracking = db.open().await;
     let gap = |given, watermark| TrackingError::Gap {
         writer: "w-1".into(),
         given,
@@ -166,8 +175,8 @@ async fn a_gap_is_refused_whole_and_names_the_watermark(place: Place) {
     assert_eq!(steps(&tracking, "a").await, [0]);
 }
 
-async fn two_writers_count_each_for_itself(place: Place) {
-    let tracking = place.open().await;
+async fn writers_have_independent_sequences(db: TestDatabase) {
+    let tracking = db.open().await;
     append(&tracking, "w-1", &points_line(1, "a", 0, 2))
         .await
         .unwrap();
@@ -180,8 +189,8 @@ async fn two_writers_count_each_for_itself(place: Place) {
     assert_eq!(steps(&tracking, "a").await, [0, 1, 10, 11, 2]);
 }
 
-async fn a_bad_record_is_answered_taken_and_answered_again(place: Place) {
-    let tracking = place.open().await;
+async fn invalid_record_is_consumed_and_its_error_replayed(db: TestDatabase) {
+    let tracking = db.open().await;
     let lines = format!(
         "{}{}\n{}\n{}",
         points_line(1, "a", 0, 1),
@@ -198,17 +207,17 @@ async fn a_bad_record_is_answered_taken_and_answered_again(place: Place) {
     assert_eq!(append(&tracking, "w-1", &lines).await.unwrap(), first);
 }
 
-async fn garbage_refuses_the_call_names_the_line_and_stores_nothing(place: Place) {
-    let tracking = place.open().await;
+async fn malformed_line_rejects_entire_call_with_line_number(db: TestDatabase) {
+    let tracking = db.open().await;
     let lines = format!("{}\u{1b}[31mgarbage\n", points_line(1, "a", 0, 1));
     let error = append(&tracking, "w-1", &lines).await.unwrap_err();
-    assert!(matches!(&error, TrackingError::Invalid(why) if why.starts_with("line 2 ")));
+    assert!(matches!(&error, TrackingError::Invalid(reason) if reason.starts_with("line 2 ")));
     assert!(!error.to_string().contains('\u{1b}'));
     assert_eq!(tracking.run("run-1").await.unwrap(), None);
 }
 
-async fn wrong_names_and_too_many_bytes_are_refused_at_the_door(place: Place) {
-    let tracking = place.open().await;
+async fn rejects_invalid_names_and_oversized_calls(db: TestDatabase) {
+    let tracking = db.open().await;
     for (run, writer) in [("../x", "w-1"), ("run-1", "../w"), ("", "w"), ("run-1", "")] {
         let error = tracking
             .append_journal(run, &ana("research"), writer, Bytes::new())
@@ -225,8 +234,8 @@ async fn wrong_names_and_too_many_bytes_are_refused_at_the_door(place: Place) {
     assert!(matches!(error, Err(TrackingError::TooLarge { .. })));
 }
 
-async fn a_torn_last_line_waits_for_its_other_half(place: Place) {
-    let tracking = place.open().await;
+async fn partial_last_line_is_ignored_until_complete(db: TestDatabase) {
+    let tracking = db.open().await;
     let two = points_line(2, "a", 1, 1);
     let torn = format!("{}{}", points_line(1, "a", 0, 1), &two[..two.len() / 2]);
     assert_eq!(append(&tracking, "w-1", &torn).await.unwrap().0, 1);
@@ -234,8 +243,8 @@ async fn a_torn_last_line_waits_for_its_other_half(place: Place) {
     assert_eq!(steps(&tracking, "a").await, [0, 1]);
 }
 
-async fn versions_count_up_within_a_name_and_a_record_sent_again_keeps_its_own(place: Place) {
-    let tracking = place.open().await;
+async fn versions_increment_per_model_and_are_stable_on_resend(db: TestDatabase) {
+    let tracking = db.open().await;
     let lines = format!("{}{}", model_line(1, "a"), model_line(2, "a"));
     let first = append(&tracking, "w-1", &lines).await.unwrap();
     append(&tracking, "w-2", &model_line(1, "a")).await.unwrap();
@@ -261,24 +270,25 @@ async fn versions_count_up_within_a_name_and_a_record_sent_again_keeps_its_own(p
 }
 
 /// A coordinator may die between numbering a version and storing it, and another run be stored before it is sent again.
-async fn a_version_keeps_its_given_number_although_a_higher_one_was_stored_first(place: Place) {
-    let tracking = place.open().await;
+async fn allocated_versions_can_be_stored_out_of_order(db: TestDatabase) {
+    let tracking = db.open().await;
     // Only a number that is taken is replaced.
     for (sequence, (given, stored)) in (1..).zip([(2, 2), (1, 1), (4, 4), (3, 3), (3, 5)]) {
-        let numbering: Numbering = Arc::new(move |_| Box::pin(async move { Ok(Some(given)) }));
-        let numbered = tracking.clone().numbered_by(numbering);
+        let allocator: VersionAllocator =
+            Arc::new(move |_| Box::pin(async move { Ok(Some(given)) }));
+        let numbered = tracking.clone().with_version_allocator(allocator);
         let line = model_line(sequence, "digits");
         let (_, results) = append(&numbered, "w-1", &line).await.unwrap();
-        let answer = format!(r#"{{"model":"digits","sequence":{sequence},"version":{stored}}}"#);
-        assert_eq!(results, [answer]);
+        let expected = format!(r#"{{"model":"digits","sequence":{sequence},"version":{stored}}}"#);
+        assert_eq!(results, [expected]);
     }
     let model = tracking.model("digits").await.unwrap().unwrap();
     let versions = model.versions.iter().map(|version| version.version);
     assert_eq!(versions.collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
 }
 
-async fn a_run_that_no_sdk_opened_is_unknown_but_there(place: Place) {
-    let tracking = place.open().await;
+async fn run_without_open_record_has_unknown_status(db: TestDatabase) {
+    let tracking = db.open().await;
     let log = format!(
         r#"{{"s":1,"k":"artifact","path":"log","sha256":"{}","size_bytes":1}}"#,
         "c".repeat(64)
@@ -291,8 +301,8 @@ async fn a_run_that_no_sdk_opened_is_unknown_but_there(place: Place) {
     assert_eq!(run.artifacts.len(), 1);
 }
 
-async fn opened_again_it_runs_and_one_good_end_does_not_hide_a_bad_one(place: Place) {
-    let tracking = place.open().await;
+async fn failed_status_persists_until_run_is_reopened(db: TestDatabase) {
+    let tracking = db.open().await;
     let open = format!("{OPEN}\n");
     let status = async || tracking.run("run-1").await.unwrap().unwrap().summary.status;
     append(&tracking, "w-1", &open).await.unwrap();
@@ -310,8 +320,8 @@ async fn opened_again_it_runs_and_one_good_end_does_not_hide_a_bad_one(place: Pl
     assert_eq!(status().await, "finished");
 }
 
-async fn not_a_number_and_a_clock_that_jumps_back_are_kept_as_they_are(place: Place) {
-    let tracking = place.open().await;
+async fn preserves_nan_and_non_monotonic_timestamps(db: TestDatabase) {
+    let tracking = db.open().await;
     let line = "{\"s\":1,\"k\":\"points\",\"keys\":[\"a\"],\"points\":[[0,5,100,\"-Infinity\"],[0,3,50,0.1],[0,4,60,\"NaN\"]]}\n";
     append(&tracking, "w-1", line).await.unwrap();
     let series = tracking.series("run-1", "a", 10).await.unwrap().unwrap();
@@ -322,8 +332,8 @@ async fn not_a_number_and_a_clock_that_jumps_back_are_kept_as_they_are(place: Pl
     assert!(metrics["a"].point.value.is_nan());
 }
 
-async fn a_nul_in_a_text_holds_up_nothing(place: Place) {
-    let tracking = place.open().await;
+async fn accepts_strings_containing_nul(db: TestDatabase) {
+    let tracking = db.open().await;
     let lines = "{\"s\":1,\"k\":\"tags\",\"tags\":{\"note\":\"a\\u0000b\"}}\n\
                  {\"s\":2,\"k\":\"params\",\"params\":{\"argument\":\"a\\u0000b\"}}\n\
                  {\"s\":3,\"k\":\"close\",\"status\":\"failed\",\"error\":\"\\u0000\",\"ended_us\":9}\n";
@@ -333,8 +343,8 @@ async fn a_nul_in_a_text_holds_up_nothing(place: Place) {
     assert_eq!(run.params["argument"], "a\0b");
 }
 
-async fn metrics_past_the_limit_are_left_out_and_known_ones_go_on(place: Place) {
-    let tracking = place.open().await;
+async fn metric_limit_drops_only_new_metrics(db: TestDatabase) {
+    let tracking = db.open().await;
     let keys: Vec<String> = (0..9_999).map(|at| format!("\"k{at}\"")).collect();
     let points: Vec<String> = (0..9_999).map(|at| format!("[{at},0,0,1]")).collect();
     let full = format!(
@@ -352,8 +362,8 @@ async fn metrics_past_the_limit_are_left_out_and_known_ones_go_on(place: Place) 
     }
 }
 
-async fn runs_come_newest_first_in_pages(place: Place) {
-    let tracking = place.open().await;
+async fn runs_are_paginated_newest_first(db: TestDatabase) {
+    let tracking = db.open().await;
     for run in [
         "run-1",
         "run-2",
@@ -366,18 +376,20 @@ async fn runs_come_newest_first_in_pages(place: Place) {
             .await
             .unwrap();
     }
-    let page = found(&tracking, &newest(2, None)).await.unwrap();
+    let page = search_ids(&tracking, &newest(2, None)).await.unwrap();
     assert_eq!(page, ["local-01ARZ3NDEKTSV4RRFFQ69G5FAV", "run-2.0a0b0c0d"]);
-    let page = found(&tracking, &newest(9, Some(&page[1]))).await.unwrap();
+    let page = search_ids(&tracking, &newest(9, Some(&page[1])))
+        .await
+        .unwrap();
     assert_eq!(page, ["run-2", "run-1"]);
     assert!(matches!(
-        found(&tracking, &newest(1, Some("run-9"))).await,
+        search_ids(&tracking, &newest(1, Some("run-9"))).await,
         Err(TrackingError::Invalid(_))
     ));
 }
 
-async fn many_calls_at_once_share_commits_and_lose_nothing(place: Place) {
-    let tracking = place.open().await;
+async fn concurrent_appends_lose_no_records(db: TestDatabase) {
+    let tracking = db.open().await;
     let calls = (0..100).map(|at| {
         let tracking = tracking.clone();
         tokio::spawn(async move {
@@ -392,16 +404,16 @@ async fn many_calls_at_once_share_commits_and_lose_nothing(place: Place) {
     assert_eq!(steps, (0..100).collect::<Vec<_>>());
 }
 
-async fn a_closed_store_opens_again_with_everything_in_it_and_a_dropped_one_refuses(place: Place) {
-    let tracking = place.open().await;
+async fn closed_store_rejects_writes_and_reopens_intact(db: TestDatabase) {
+    let tracking = db.open().await;
     append(&tracking, "w-1", &points_line(1, "a", 0, 5))
         .await
         .unwrap();
     let other = tracking.clone();
     tracking.close().await;
-    let refused = append(&other, "w-1", &points_line(2, "a", 5, 1)).await;
-    assert!(matches!(refused, Err(TrackingError::Unavailable(_))));
-    let tracking = place.open().await;
+    let rejected = append(&other, "w-1", &points_line(2, "a", 5, 1)).await;
+    assert!(matches!(rejected, Err(TrackingError::Unavailable(_))));
+    let tracking = db.open().await;
     assert_eq!(
         append(&tracking, "w-1", &points_line(2, "a", 5, 1))
             .await
@@ -412,11 +424,9 @@ async fn a_closed_store_opens_again_with_everything_in_it_and_a_dropped_one_refu
     assert_eq!(steps(&tracking, "a").await, [0, 1, 2, 3, 4, 5]);
 }
 
-async fn the_first_to_register_a_model_owns_its_name_and_another_tenant_is_told_whose_it_is(
-    place: Place,
-) {
-    let tracking = place.open().await;
-    let mut answers = Vec::new();
+async fn model_name_belongs_to_first_registering_tenant(db: TestDatabase) {
+    let tracking = db.open().await;
+    let mut results = Vec::new();
     for (run, tenant) in [("run-1", "blue"), ("run-2", "red"), ("run-3", "blue")] {
         let line = Bytes::from(model_line(1, "churn"));
         let appended = tracking
@@ -425,11 +435,11 @@ async fn the_first_to_register_a_model_owns_its_name_and_another_tenant_is_told_
             .unwrap();
         // A refusal is an answer: what is behind the record is not held up.
         assert_eq!(appended.watermark, 1);
-        answers.push(appended.results.concat());
+        results.push(appended.results.concat());
     }
-    assert!(answers[0].contains(r#""version":1"#), "{answers:?}");
-    assert!(answers[1].contains("belongs to tenant blue"), "{answers:?}");
-    assert!(answers[2].contains(r#""version":2"#), "{answers:?}");
+    assert!(results[0].contains(r#""version":1"#), "{results:?}");
+    assert!(results[1].contains("belongs to tenant blue"), "{results:?}");
+    assert!(results[2].contains(r#""version":2"#), "{results:?}");
     let model = tracking.model("churn").await.unwrap().unwrap();
     assert_eq!((model.tenant.as_str(), model.versions.len()), ("blue", 2));
     assert_eq!(tracking.models().await.unwrap(), [model]);

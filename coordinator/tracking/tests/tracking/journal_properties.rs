@@ -1,6 +1,6 @@
 //! However a journal is cut into calls, sent again or sent out of turn: the same points, once, in order.
 
-use crate::backends::Place;
+use crate::backends::TestDatabase;
 use crate::{ana, points_line};
 use bytes::Bytes;
 use coordinator_tracking::TrackingError;
@@ -29,32 +29,32 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 20, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_way_of_sending_stores_each_point_once_and_in_order_on_sqlite(
+    fn arbitrary_delivery_stores_points_once_in_order_on_sqlite(
         calls in calls(),
         sizes in proptest::collection::vec(1..900_u64, 12),
     ) {
-        stored_once_and_in_order(Place::sqlite(), &calls, &sizes)?;
+        stored_once_and_in_order(TestDatabase::sqlite(), &calls, &sizes)?;
     }
 
     #[test]
-    fn any_way_of_sending_stores_each_point_once_and_in_order_on_postgres(
+    fn arbitrary_delivery_stores_points_once_in_order_on_postgres(
         calls in calls(),
         sizes in proptest::collection::vec(1..900_u64, 12),
     ) {
-        stored_once_and_in_order(Place::postgres(), &calls, &sizes)?;
+        stored_once_and_in_order(TestDatabase::postgres(), &calls, &sizes)?;
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn stored_once_and_in_order(
-    place: Option<Place>,
+    db: Option<TestDatabase>,
     calls: &[Call],
     sizes: &[u64],
 ) -> Result<(), TestCaseError> {
-    let Some(place) = place else {
+    let Some(db) = db else {
         return Ok(());
     };
-    let mut tracking = place.open().await;
+    let mut tracking = db.open().await;
     // Record n has sizes[n % 12] points, numbered on from those before it.
     let size = |sequence: u64| sizes[(sequence % 12) as usize];
     let first_point = |sequence: u64| (1..sequence).map(size).sum::<u64>();
@@ -67,28 +67,29 @@ async fn stored_once_and_in_order(
             let next = line(first + call.lines);
             lines.push_str(&next[..next.len() / 2]);
         }
-        let answer = tracking
+        let result = tracking
             .append_journal("run-1", &ana("research"), "w-1", Bytes::from(lines))
             .await;
         if call.lines > 0 && first > watermark + 1 {
             let Err(TrackingError::Gap {
-                watermark: told, ..
-            }) = answer
+                watermark: reported,
+                ..
+            }) = result
             else {
-                return Err(TestCaseError::fail(format!("not a gap: {answer:?}")));
+                return Err(TestCaseError::fail(format!("not a gap: {result:?}")));
             };
-            prop_assert_eq!(told, watermark);
+            prop_assert_eq!(reported, watermark);
         } else {
             watermark = watermark.max(if call.lines > 0 {
                 first + call.lines - 1
             } else {
                 0
             });
-            prop_assert_eq!(answer.unwrap().watermark, watermark);
+            prop_assert_eq!(result.unwrap().watermark, watermark);
         }
         if number % 7 == 6 {
             tracking.close().await;
-            tracking = place.open().await;
+            tracking = db.open().await;
         }
     }
     let stored = tracking.series("run-1", "a", usize::MAX).await.unwrap();

@@ -67,7 +67,7 @@ async fn steps(tracking: &Tracking, key: &str) -> Vec<i64> {
         .unwrap_or_default()
 }
 
-fn numbered(at: u64) -> Point {
+fn point_at(at: u64) -> Point {
     Point {
         step: at as i64,
         time_us: 1_700_000_000_000_000 + at,
@@ -76,9 +76,9 @@ fn numbered(at: u64) -> Point {
 }
 
 /// Ids of the runs that a search finds, whoever may see them.
-async fn found(tracking: &Tracking, search: &RunSearch) -> Result<Vec<String>, TrackingError> {
-    let found = tracking.search(search, |runs| vec![true; runs.len()]);
-    let runs = found.await?.runs.into_iter();
+async fn search_ids(tracking: &Tracking, search: &RunSearch) -> Result<Vec<String>, TrackingError> {
+    let page = tracking.search(search, |runs| vec![true; runs.len()]);
+    let runs = page.await?.runs.into_iter();
     Ok(runs.map(|run| run.summary.run).collect())
 }
 

@@ -1,9 +1,11 @@
 //! Searches for runs.
 
-use crate::backends::{Place, on_each_database};
-use crate::{ana, found, newest};
-use coordinator_tracking::search::{Candidate, Field, Filter, Order, RUNS, RunSearch, Stage};
-use coordinator_tracking::{Batch, NewRun, RunChange, Tracking};
+use crate::backends::{TestDatabase, on_each_database};
+use crate::{ana, newest, search_ids};
+use coordinator_tracking::search::{
+    Candidate, Field, Filter, Order, RUN_GRAMMAR, RunSearch, Stage,
+};
+use coordinator_tracking::{Batch, NewRun, RunUpdate, Tracking};
 use platform_spec::tracking::Point;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -49,8 +51,8 @@ async fn run(tracking: &Tracking, number: u64, loss: f64, lr: &str, team: &str) 
     tracking.log_batch(&run, batch).await.unwrap();
 }
 
-async fn four(place: &Place) -> Tracking {
-    let tracking = place.open().await;
+async fn store_with_four_runs(db: &TestDatabase) -> Tracking {
+    let tracking = db.open().await;
     run(&tracking, 1, 0.5, "0.1", "nlp").await;
     run(&tracking, 2, -0.25, "0.01", "nlp").await;
     run(&tracking, 3, f64::NAN, "0.1", "vision").await;
@@ -61,17 +63,17 @@ async fn four(place: &Place) -> Tracking {
 fn search(filter: &str, order: &str) -> RunSearch {
     let orders = order.split(',').filter(|order| !order.is_empty());
     RunSearch {
-        filter: Filter::parse(filter, &RUNS).unwrap(),
+        filter: Filter::parse(filter, &RUN_GRAMMAR).unwrap(),
         order: orders
-            .map(|order| Order::parse(order, &RUNS).unwrap())
+            .map(|order| Order::parse(order, &RUN_GRAMMAR).unwrap())
             .collect(),
         limit: 10,
         ..RunSearch::default()
     }
 }
 
-async fn runs_are_found_by_what_they_have_recorded(place: Place) {
-    let tracking = four(&place).await;
+async fn filters_and_sorts_runs_by_recorded_fields(db: TestDatabase) {
+    let tracking = store_with_four_runs(&db).await;
     for (filter, order, expected) in [
         ("", "", vec![4, 3, 2, 1]),
         ("metrics.`val loss` < 0.3", "", vec![4, 2]),
@@ -93,41 +95,41 @@ async fn runs_are_found_by_what_they_have_recorded(place: Place) {
         ("", "params.lr,metrics.`val loss`", vec![4, 2, 1, 3]),
         ("start_time >= 1999.5", "status,start_time", vec![2, 3, 4]),
     ] {
-        let runs = found(&tracking, &search(filter, order)).await.unwrap();
+        let runs = search_ids(&tracking, &search(filter, order)).await.unwrap();
         let expected: Vec<String> = expected.iter().map(|run| format!("run-{run}")).collect();
         assert_eq!(runs, expected, "{filter} by {order}");
     }
-    let of_experiment = |id: &str| RunSearch {
+    let in_experiment = |id: &str| RunSearch {
         experiments: Some(vec![id.to_owned()]),
-        is_by_start: true,
+        order_by_start: true,
         ..search("", "")
     };
     assert_eq!(
-        found(&tracking, &of_experiment("7")).await.unwrap(),
+        search_ids(&tracking, &in_experiment("7")).await.unwrap(),
         ["run-4", "run-2"]
     );
     assert_eq!(
-        found(&tracking, &of_experiment("")).await.unwrap(),
+        search_ids(&tracking, &in_experiment("")).await.unwrap(),
         ["run-3", "run-1"]
     );
-    let deleted = RunChange {
+    let deleted = RunUpdate {
         is_deleted: Some(true),
-        ..RunChange::default()
+        ..RunUpdate::default()
     };
     tracking.update_run("run-4", deleted).await.unwrap();
     assert_eq!(
-        found(&tracking, &of_experiment("7")).await.unwrap(),
+        search_ids(&tracking, &in_experiment("7")).await.unwrap(),
         ["run-2"]
     );
     let deleted = RunSearch {
         stage: Stage::Deleted,
         ..search("", "")
     };
-    assert_eq!(found(&tracking, &deleted).await.unwrap(), ["run-4"]);
+    assert_eq!(search_ids(&tracking, &deleted).await.unwrap(), ["run-4"]);
 }
 
-async fn parameters_are_compared_as_exact_numbers(place: Place) {
-    let tracking = place.open().await;
+async fn parameters_are_compared_as_exact_numbers(db: TestDatabase) {
+    let tracking = db.open().await;
     let values = [
         "9007199254740993",
         "9007199254740992",
@@ -145,23 +147,23 @@ async fn parameters_are_compared_as_exact_numbers(place: Place) {
         ("params.lr = 9007199254740993", "", "run-1"),
         ("params.lr = 16.0", "", "run-5"),
     ] {
-        let runs = found(&tracking, &search(filter, order)).await.unwrap();
+        let runs = search_ids(&tracking, &search(filter, order)).await.unwrap();
         assert_eq!(runs.join(" "), expected, "{filter} by {order}");
     }
 }
 
-async fn a_scan_visits_runs_with_the_requested_fields(place: Place) {
-    let tracking = four(&place).await;
+async fn scan_visits_runs_with_requested_fields(db: TestDatabase) {
+    let tracking = store_with_four_runs(&db).await;
     let filter = search("tags.team = 'nlp' and metrics.`val loss` > 0", "").filter;
     let fields: Vec<Field> = filter.fields().cloned().collect();
     for (scope, expected) in [
         (Filter::default(), "run-4 run-1"),
-        (Filter::of_runs(vec!["run-1".to_owned()]), "run-1"),
-        (Filter::of_runs(Vec::new()), ""),
+        (Filter::from_run_ids(vec!["run-1".to_owned()]), "run-1"),
+        (Filter::from_run_ids(Vec::new()), ""),
     ] {
         let mut ids = Vec::new();
         let visit = |runs: &[Candidate<'_>]| {
-            let runs = runs.iter().filter(|run| filter.holds(*run));
+            let runs = runs.iter().filter(|run| filter.matches(*run));
             ids.extend(runs.map(|run| run.summary.run.clone()));
         };
         tracking.scan(scope, &fields, visit).await.unwrap();
@@ -169,8 +171,8 @@ async fn a_scan_visits_runs_with_the_requested_fields(place: Place) {
     }
 }
 
-async fn pages_stay_what_they_are_while_runs_come(place: Place) {
-    let tracking = four(&place).await;
+async fn pagination_is_stable_while_runs_are_added(db: TestDatabase) {
+    let tracking = store_with_four_runs(&db).await;
     let all = |runs: &[&_]| vec![true; runs.len()];
     let mut page = newest(2, None);
     let first = tracking.search(&page, all).await.unwrap();
@@ -178,21 +180,24 @@ async fn pages_stay_what_they_are_while_runs_come(place: Place) {
     run(&tracking, 5, 0.0, "1", "nlp").await;
     page.newest = Some(first.newest);
     page.skip = 2;
-    assert_eq!(found(&tracking, &page).await.unwrap(), ["run-2", "run-1"]);
+    assert_eq!(
+        search_ids(&tracking, &page).await.unwrap(),
+        ["run-2", "run-1"]
+    );
     assert!(!tracking.search(&page, all).await.unwrap().has_more);
 }
 
-async fn a_page_has_what_the_caller_may_see(place: Place) {
-    let tracking = four(&place).await;
+async fn page_contains_only_visible_runs(db: TestDatabase) {
+    let tracking = store_with_four_runs(&db).await;
     let search = RunSearch {
         limit: 1,
         with_details: true,
         ..search("", "")
     };
-    let seen = |runs: &[&coordinator_tracking::RunSummary]| {
+    let visibility = |runs: &[&coordinator_tracking::RunSummary]| {
         runs.iter().map(|run| run.experiment.is_empty()).collect()
     };
-    let page = tracking.search(&search, seen).await.unwrap();
+    let page = tracking.search(&search, visibility).await.unwrap();
     let [run] = page.runs.as_slice() else {
         panic!("{page:?}");
     };
@@ -202,9 +207,9 @@ async fn a_page_has_what_the_caller_may_see(place: Place) {
     assert!(page.has_more);
 }
 
-async fn rare_values_are_found_like_common_ones(place: Place) {
-    let tracking = place.open().await;
-    place
+async fn finds_both_rare_and_common_values(db: TestDatabase) {
+    let tracking = db.open().await;
+    db
         .execute(
             "WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < 3000) \
              INSERT INTO tracked_run (run, user_name, started_us) SELECT 'run-' || n, 'ana', n FROM numbers ORDER BY n; \
@@ -231,14 +236,14 @@ async fn rare_values_are_found_like_common_ones(place: Place) {
         // Rare among the newest runs alone.
         ("tags.age = 'old'", "", (1491..=1500).rev().collect()),
     ] {
-        let runs = found(&tracking, &search(filter, order)).await.unwrap();
+        let runs = search_ids(&tracking, &search(filter, order)).await.unwrap();
         let expected: Vec<String> = expected.iter().map(|run| format!("run-{run}")).collect();
         assert_eq!(runs, expected, "{filter} by {order}");
     }
 }
 
-async fn a_page_has_texts_and_numbers_as_they_were_recorded(place: Place) {
-    let tracking = place.open().await;
+async fn results_preserve_strings_and_numbers_exactly(db: TestDatabase) {
+    let tracking = db.open().await;
     let text = "[\"größe\", \\u0041]\n\t\u{1}🙂";
     run(&tracking, 1, -f64::MIN_POSITIVE, text, text).await;
     let search = RunSearch {

@@ -1,6 +1,6 @@
 //! A million points: stored in few rows, read in bounded memory, thinned without losing a spike.
 
-use crate::backends::{Place, on_each_database};
+use crate::backends::{TestDatabase, on_each_database};
 use crate::{append, points_line};
 
 on_each_database!(
@@ -19,14 +19,14 @@ fn peak_kib() -> u64 {
         .unwrap()
 }
 
-async fn a_million_points_are_read_thinned_in_memory_that_does_not_grow_with_them(place: Place) {
+async fn downsamples_million_points_in_bounded_memory(db: TestDatabase) {
     // One database at a time, because peak memory is measured for the whole process.
     static SERIAL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _serial = SERIAL.lock().await;
-    let tracking = place.open().await;
-    let (records, each) = (25_u64, 40_000_u64);
+    let tracking = db.open().await;
+    let (records, points_per_record) = (25_u64, 40_000_u64);
     for at in 0..records {
-        let mut line = points_line(at + 1, "loss", at * each, each);
+        let mut line = points_line(at + 1, "loss", at * points_per_record, points_per_record);
         if at == 13 {
             // One spike among a million.
             line = line.replacen("520000.5]", "9e9]", 1);
@@ -42,14 +42,17 @@ async fn a_million_points_are_read_thinned_in_memory_that_does_not_grow_with_the
     let grown = peak_kib() - before;
     // All of them would be 24 MB.
     assert!(grown < 8 << 10, "reading grew the process by {grown} KiB");
-    assert_eq!(series.count, records * each);
+    assert_eq!(series.count, records * points_per_record);
     assert!(series.points.len() <= 1_000 && series.points.len() > 500);
     assert_eq!(series.points[0].step, 0);
     assert_eq!(series.points[series.points.len() - 1].step, 999_999);
     assert!(series.points.iter().any(|point| point.value == 9e9));
-    let size = match place.file() {
+    let size = match db.file() {
         Some(file) => std::fs::metadata(file).unwrap().len(),
-        None => place.number("SELECT pg_total_relation_size('chunk')").await as u64,
+        None => {
+            db.query_scalar("SELECT pg_total_relation_size('chunk')")
+                .await as u64
+        }
     };
     assert!(
         size < 20_000_000,
@@ -58,8 +61,8 @@ async fn a_million_points_are_read_thinned_in_memory_that_does_not_grow_with_the
     );
 }
 
-async fn a_point_at_a_time_does_not_leave_a_row_a_point(place: Place) {
-    let tracking = place.open().await;
+async fn single_point_appends_are_compacted_into_few_rows(db: TestDatabase) {
+    let tracking = db.open().await;
     for at in 0..1_100 {
         append(&tracking, "w-1", &points_line(at + 1, "a", at, 1))
             .await
@@ -79,12 +82,12 @@ async fn a_point_at_a_time_does_not_leave_a_row_a_point(place: Place) {
         (0..5_100).collect::<Vec<_>>()
     );
     tracking.close().await;
-    let rows = place.number("SELECT COUNT(*) FROM chunk").await;
+    let rows = db.query_scalar("SELECT COUNT(*) FROM chunk").await;
     assert!(rows <= 3, "{rows} rows for 5,100 points");
 }
 
-async fn short_chunks_are_merged_when_they_fill_a_small_one(place: Place) {
-    let tracking = place.open().await;
+async fn short_chunks_are_merged_at_size_threshold(db: TestDatabase) {
+    let tracking = db.open().await;
     // Earlier releases leave an open chunk of any length, such as the first one here.
     let calls = [
         (100, 1),
@@ -103,7 +106,7 @@ async fn short_chunks_are_merged_when_they_fill_a_small_one(place: Place) {
         let line = points_line(sequence, "a", points, count);
         append(&tracking, "w-1", &line).await.unwrap();
         points += count;
-        let stored = place.number("SELECT COUNT(*) FROM chunk").await;
+        let stored = db.query_scalar("SELECT COUNT(*) FROM chunk").await;
         assert_eq!(stored, rows, "chunks of {points} points");
         let steps: Vec<i64> = (0..points as i64).collect();
         assert_eq!(crate::steps(&tracking, "a").await, steps);

@@ -1,17 +1,17 @@
 //! Where each request goes: the newest table, and what is under way by it and by older ones.
 
-use super::health::{Heard, Others, Standing, pick};
-use super::probes::Seen;
-use super::traffic::Counted;
-use super::{Asked, round_robin};
+use super::health::{Outcome, PeerHealth, ReplicaHealth, pick};
+use super::probes::ProbeSchedule;
+use super::traffic::TrafficCounters;
+use super::{RequestTarget, round_robin};
 use platform_proto::http::{ModelRoute, ReplicaRoute, RouteTable, VersionRoute};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Copies that one replica has at once.
-const MOST_COPIES_EACH: usize = 8;
+const MAX_SHADOW_REQUESTS_PER_REPLICA: usize = 8;
 /// Names that an error lists at most.
-const MOST_LISTED: usize = 20;
+const MAX_LISTED: usize = 20;
 
 /// Models, versions and replicas. `R` is the way to a replica, as whoever sends requests keeps it.
 ///
@@ -21,13 +21,13 @@ pub struct Routing<R> {
     models: BTreeMap<Arc<str>, Model<R>>,
     /// By the order in which they came: the newest, and older ones by which requests are still under way.
     tables: BTreeMap<u64, Table>,
-    replicas_met: u64,
+    replica_counter: u64,
 }
 
 #[derive(Debug)]
 struct Table {
     index: u64,
-    under_way: u64,
+    in_flight: u64,
 }
 
 #[derive(Debug)]
@@ -41,16 +41,16 @@ struct Version<R> {
     /// As the newest table tells of it; the replicas stand below.
     route: VersionRoute,
     is_served: bool,
-    owed: i64,
+    credit: i64,
     replicas: Vec<Replica<R>>,
     /// Hundredths of a copy that it is owed of requests for production.
-    copies_owed: u32,
+    shadow_credit: u32,
     /// Requests that wait for its first replica.
     waiting: u64,
     /// Replica that is looked at first, so that equals take turns.
-    turn: usize,
-    seen: Seen,
-    counted: Counted,
+    cursor: usize,
+    probes: ProbeSchedule,
+    counters: TrafficCounters,
 }
 
 #[derive(Debug)]
@@ -58,15 +58,15 @@ struct Replica<R> {
     number: u64,
     route: ReplicaRoute,
     is_served: bool,
-    way: R,
-    standing: Standing,
+    upstream: R,
+    health: ReplicaHealth,
 }
 
 /// A replica that takes a request.
 #[derive(Debug)]
-pub struct Way<R> {
+pub struct Selection<R> {
     /// How to reach it.
-    pub to: R,
+    pub upstream: R,
     /// To be given back by [`Routing::end`].
     pub ticket: Ticket,
 }
@@ -79,31 +79,37 @@ pub struct Ticket {
     /// Version.
     pub version: u64,
     /// When it was sent.
-    pub began_us: u64,
+    pub started_us: u64,
     /// The gateway itself asks.
-    pub is_trial: bool,
+    pub is_probe: bool,
     replica: u64,
     table: u64,
 }
 
 /// What one request has tried in vain.
 #[derive(Debug, Default)]
-pub struct Tried {
+pub struct RetryState {
     replicas: Vec<u64>,
     /// Those of `replicas` that may be tried again.
     postponed: Vec<u64>,
     last: Option<(Ticket, u16)>,
 }
 
-impl Tried {
+impl RetryState {
     /// This replica failed it, and `status` is what the caller would be told if there were no other.
-    pub fn note(&mut self, ticket: Ticket, status: u16) {
+    pub fn record_failure(&mut self, ticket: Ticket, status: u16) {
         self.replicas.push(ticket.replica);
-        let began_us = self
+        let started_us = self
             .last
             .as_ref()
-            .map_or(ticket.began_us, |(first, _)| first.began_us);
-        self.last = Some((Ticket { began_us, ..ticket }, status));
+            .map_or(ticket.started_us, |(first, _)| first.started_us);
+        self.last = Some((
+            Ticket {
+                started_us,
+                ..ticket
+            },
+            status,
+        ));
     }
 
     /// How many replicas have failed it.
@@ -127,7 +133,7 @@ impl Tried {
 
 /// Why a request goes nowhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NoWay {
+pub enum RouteError {
     /// No table has come yet.
     NoTable,
     /// No such model; these are served.
@@ -143,14 +149,14 @@ pub enum NoWay {
 
 /// How a request ended.
 #[derive(Debug, Clone, Copy)]
-pub struct Ending {
+pub struct Completion {
     /// What the replica made of it; `None`: nobody waited for that.
-    pub heard: Option<Heard>,
+    pub outcome: Option<Outcome>,
     /// Status that it is counted under; `None`: another replica is asked in its stead, or there was nothing
     /// to ask.
     pub status: Option<u16>,
     /// From the request to the head of its answer.
-    pub took_us: u64,
+    pub latency_us: u64,
 }
 
 impl<R> Default for Routing<R> {
@@ -158,7 +164,7 @@ impl<R> Default for Routing<R> {
         Self {
             models: BTreeMap::new(),
             tables: BTreeMap::new(),
-            replicas_met: 0,
+            replica_counter: 0,
         }
     }
 }
@@ -166,14 +172,18 @@ impl<R> Default for Routing<R> {
 impl<R: Clone> Routing<R> {
     /// Follows a new table from now on. `reach` makes the way to an endpoint; a replica without one is left
     /// out.
-    pub fn follow(&mut self, table: RouteTable, mut reach: impl FnMut(&ReplicaRoute) -> Option<R>) {
+    pub fn update(
+        &mut self,
+        table: RouteTable,
+        mut resolve: impl FnMut(&ReplicaRoute) -> Option<R>,
+    ) {
         let next = self
             .tables
             .last_key_value()
             .map_or(0, |(number, _)| number + 1);
         let newest = Table {
             index: table.index,
-            under_way: 0,
+            in_flight: 0,
         };
         self.tables.insert(next, newest);
         for model in self.models.values_mut() {
@@ -184,28 +194,28 @@ impl<R: Clone> Routing<R> {
                 replicas.for_each(|replica| replica.is_served = false);
             }
         }
-        for told in table.models {
-            let name: Arc<str> = told.model.as_str().into();
+        for entry in table.models {
+            let name: Arc<str> = entry.model.as_str().into();
             let model = self.models.entry(Arc::clone(&name)).or_insert(Model {
                 is_served: true,
                 versions: Vec::new(),
             });
-            model.follow(&name, told, &mut self.replicas_met, &mut reach);
+            model.update(&name, entry, &mut self.replica_counter, &mut resolve);
         }
-        self.forget();
+        self.prune();
     }
 
     /// Forgets what is neither served nor has anything under way or untold.
-    fn forget(&mut self) {
+    fn prune(&mut self) {
         let newest = self.tables.last_key_value().map(|(number, _)| *number);
         self.tables
-            .retain(|number, table| table.under_way > 0 || Some(*number) == newest);
+            .retain(|number, table| table.in_flight > 0 || Some(*number) == newest);
         self.models.retain(|_, model| {
             model.versions.retain_mut(|version| {
                 version
                     .replicas
-                    .retain(|replica| replica.is_served || replica.standing.in_flight > 0);
-                version.is_served || !version.replicas.is_empty() || !version.counted.is_silent()
+                    .retain(|replica| replica.is_served || replica.health.in_flight > 0);
+                version.is_served || !version.replicas.is_empty() || !version.counters.is_empty()
             });
             model.is_served || !model.versions.is_empty()
         });
@@ -220,39 +230,39 @@ impl<R: Clone> Routing<R> {
     /// Nobody can answer it now.
     pub fn choose(
         &mut self,
-        asked: &Asked<'_>,
-        tried: &mut Tried,
+        target: &RequestTarget<'_>,
+        tried: &mut RetryState,
         now_us: u64,
-    ) -> Result<Way<R>, NoWay> {
+    ) -> Result<Selection<R>, RouteError> {
         let Some((table, newest)) = self.tables.iter_mut().next_back() else {
-            return Err(NoWay::NoTable);
+            return Err(RouteError::NoTable);
         };
-        let model = self.models.get_mut(asked.model);
+        let model = self.models.get_mut(target.model);
         let Some(model) = model.filter(|model| model.is_served) else {
-            return Err(NoWay::NoModel(self.names()));
+            return Err(RouteError::NoModel(self.names()));
         };
-        let position = model.choose(asked.version, tried, now_us)?;
+        let position = model.choose(target.version, tried, now_us)?;
         let version = &mut model.versions[position];
         let Some(replica) = version.pick(&tried.replicas, now_us) else {
-            return Err(NoWay::AllTried);
+            return Err(RouteError::AllTried);
         };
-        newest.under_way += 1;
+        newest.in_flight += 1;
         Ok(version.begin(replica, *table, now_us, false))
     }
 
     fn names(&self) -> Vec<String> {
         let served = self.models.iter().filter(|(_, model)| model.is_served);
         served
-            .take(MOST_LISTED)
+            .take(MAX_LISTED)
             .map(|(name, _)| name.to_string())
             .collect()
     }
 
     /// A request has ended.
-    pub fn end(&mut self, ticket: &Ticket, ending: Ending, now_us: u64) {
+    pub fn end(&mut self, ticket: &Ticket, completion: Completion, now_us: u64) {
         if let Some(table) = self.tables.get_mut(&ticket.table) {
-            table.under_way = table.under_way.saturating_sub(1);
-            if table.under_way == 0
+            table.in_flight = table.in_flight.saturating_sub(1);
+            if table.in_flight == 0
                 && self
                     .tables
                     .last_key_value()
@@ -264,45 +274,48 @@ impl<R: Clone> Routing<R> {
         let Some(version) = self.version(ticket) else {
             return;
         };
-        if ticket.is_trial {
-            let has_example = ending.status.is_some() || ending.heard != Some(Heard::Well);
-            version.seen.end_trial(ticket.began_us, now_us, has_example);
-        }
-        if let Some(status) = ending.status {
+        if ticket.is_probe {
+            let has_example =
+                completion.status.is_some() || completion.outcome != Some(Outcome::Success);
             version
-                .counted
-                .count(status, ending.took_us, ticket.is_trial);
+                .probes
+                .end_probe(ticket.started_us, now_us, has_example);
         }
-        let others = version.replicas.iter();
-        let others = others.filter(|other| other.is_served && other.number != ticket.replica);
-        let others = Others::of(others.map(|other| &other.standing));
+        if let Some(status) = completion.status {
+            version
+                .counters
+                .record(status, completion.latency_us, ticket.is_probe);
+        }
+        let peers = version.replicas.iter();
+        let peers = peers.filter(|other| other.is_served && other.number != ticket.replica);
+        let peers = PeerHealth::summarize(peers.map(|other| &other.health));
         let mut replicas = version.replicas.iter_mut();
         if let Some(replica) = replicas.find(|replica| replica.number == ticket.replica) {
-            let standing = &mut replica.standing;
-            standing.end(ending.heard, ticket.began_us, now_us, others);
+            let health = &mut replica.health;
+            health.end(completion.outcome, ticket.started_us, now_us, peers);
         }
     }
 
     /// A request waits for the first replica of the version that it names, and is told of like one under way: a
     /// version that sleeps is woken by it. Answers whether it sleeps.
-    pub fn begin_to_wait(&mut self, asked: &Asked<'_>) -> bool {
-        self.asked_version(asked).is_some_and(|version| {
+    pub fn begin_wait(&mut self, target: &RequestTarget<'_>) -> bool {
+        self.pinned_version(target).is_some_and(|version| {
             version.waiting += 1;
             version.route.asleep
         })
     }
 
     /// It waits no longer.
-    pub fn end_to_wait(&mut self, asked: &Asked<'_>) {
-        if let Some(version) = self.asked_version(asked) {
+    pub fn end_wait(&mut self, target: &RequestTarget<'_>) {
+        if let Some(version) = self.pinned_version(target) {
             version.waiting = version.waiting.saturating_sub(1);
         }
     }
 
-    fn asked_version(&mut self, asked: &Asked<'_>) -> Option<&mut Version<R>> {
-        let model = self.models.get_mut(asked.model)?;
+    fn pinned_version(&mut self, target: &RequestTarget<'_>) -> Option<&mut Version<R>> {
+        let model = self.models.get_mut(target.model)?;
         let mut versions = model.versions.iter_mut();
-        versions.find(|version| Some(version.route.version) == asked.version)
+        versions.find(|version| Some(version.route.version) == target.version)
     }
 
     /// The replica that has a request, by its name, unless its model keeps something between requests.
@@ -331,69 +344,69 @@ impl<R: Clone> Routing<R> {
 
     /// Who is to see a copy of a request for production, if anybody. A version that has enough to do with earlier
     /// copies misses one: nobody waits for it, and nobody else may.
-    pub fn shadow(&mut self, asked: &Asked<'_>, now_us: u64) -> Option<Way<R>> {
+    pub fn shadow(&mut self, target: &RequestTarget<'_>, now_us: u64) -> Option<Selection<R>> {
         let (table, newest) = self.tables.iter_mut().next_back()?;
-        let model = self.models.get_mut(asked.model)?;
+        let model = self.models.get_mut(target.model)?;
         let mut versions = model.versions.iter_mut();
         let version = versions.find(|version| {
-            asked.version.is_none() && version.is_served && version.route.shadow_percent > 0
+            target.version.is_none() && version.is_served && version.route.shadow_percent > 0
         })?;
-        version.copies_owed += version.route.shadow_percent;
-        if version.copies_owed < 100 {
+        version.shadow_credit += version.route.shadow_percent;
+        if version.shadow_credit < 100 {
             return None;
         }
-        version.copies_owed -= 100;
+        version.shadow_credit -= 100;
         let replicas = version.replicas.iter();
-        let in_flight: u32 = replicas.map(|replica| replica.standing.in_flight).sum();
-        if in_flight as usize >= version.replicas.len() * MOST_COPIES_EACH {
+        let in_flight: u32 = replicas.map(|replica| replica.health.in_flight).sum();
+        if in_flight as usize >= version.replicas.len() * MAX_SHADOW_REQUESTS_PER_REPLICA {
             return None;
         }
         let replica = version.pick(&[], now_us)?;
-        newest.under_way += 1;
+        newest.in_flight += 1;
         Some(version.begin(replica, *table, now_us, false))
     }
 
     /// Whether any version is on trial.
-    pub fn has_trials(&self) -> bool {
+    pub fn has_canaries(&self) -> bool {
         let served = self.models.values().filter(|model| model.is_served);
         served
             .flat_map(|model| &model.versions)
-            .any(Version::is_on_trial)
+            .any(Version::is_canary)
     }
 
     /// Whom the gateway is to ask itself now: versions on trial, and those beside them, that see too few
     /// requests to be judged by.
-    pub fn trials(&mut self, now_us: u64) -> Vec<Way<R>> {
-        let mut trials = Vec::new();
+    pub fn start_probes(&mut self, now_us: u64) -> Vec<Selection<R>> {
+        let mut probes = Vec::new();
         let Some((table, newest)) = self.tables.iter_mut().next_back() else {
-            return trials;
+            return probes;
         };
         for model in self.models.values_mut() {
-            if !model.versions.iter().any(Version::is_on_trial) {
+            if !model.versions.iter().any(Version::is_canary) {
                 continue;
             }
             for version in &mut model.versions {
-                let is_compared = version.is_on_trial() || version.route.weight_percent > 0;
-                if !version.is_served || !is_compared || !version.seen.is_due(now_us) {
+                let is_compared = version.is_canary() || version.route.weight_percent > 0;
+                if !version.is_served || !is_compared || !version.probes.is_due(now_us) {
                     continue;
                 }
                 if let Some(replica) = version.pick(&[], now_us) {
-                    newest.under_way += 1;
-                    version.seen.begin_trial();
-                    trials.push(version.begin(replica, *table, now_us, true));
+                    newest.in_flight += 1;
+                    version.probes.begin_probe();
+                    probes.push(version.begin(replica, *table, now_us, true));
                 }
             }
         }
-        trials
+        probes
     }
 
     /// The newest table such that no request is under way by an older one; `None` before the first.
-    pub fn settled(&self) -> Option<u64> {
+    pub fn oldest_active_table(&self) -> Option<u64> {
         self.tables.first_key_value().map(|(_, table)| table.index)
     }
 
     /// Takes what was counted since it was last taken.
-    pub fn take_counts(&mut self) -> Vec<Counted> {
+    pub fn take_counts(&mut self) -> Vec<TrafficCounters> {
         let mut taken = Vec::new();
         for version in self
             .models
@@ -403,49 +416,53 @@ impl<R: Clone> Routing<R> {
             let in_flight = version
                 .replicas
                 .iter()
-                .map(|replica| u64::from(replica.standing.in_flight));
+                .map(|replica| u64::from(replica.health.in_flight));
             // What had something under way is told of once more when it has not.
-            let was_silent = version.counted.is_silent();
-            version.counted.in_flight = in_flight.sum::<u64>() + version.waiting;
-            if !was_silent || !version.counted.is_silent() {
-                let anew = Counted::new(Arc::clone(&version.counted.model), version.route.version);
-                let counted = std::mem::replace(&mut version.counted, anew);
-                version.counted.in_flight = counted.in_flight;
-                taken.push(counted);
+            let was_empty = version.counters.is_empty();
+            version.counters.in_flight = in_flight.sum::<u64>() + version.waiting;
+            if !was_empty || !version.counters.is_empty() {
+                let fresh = TrafficCounters::new(
+                    Arc::clone(&version.counters.model),
+                    version.route.version,
+                );
+                let counters = std::mem::replace(&mut version.counters, fresh);
+                version.counters.in_flight = counters.in_flight;
+                taken.push(counters);
             }
         }
-        self.forget();
+        self.prune();
         taken
     }
 
     /// The ways to every replica.
-    pub fn ways(&self) -> Vec<R> {
+    pub fn upstreams(&self) -> Vec<R> {
         let versions = self.models.values().flat_map(|model| &model.versions);
         let replicas = versions.flat_map(|version| &version.replicas);
-        replicas.map(|replica| replica.way.clone()).collect()
+        replicas.map(|replica| replica.upstream.clone()).collect()
     }
 }
 
 impl<R: Clone> Model<R> {
-    fn follow(
+    fn update(
         &mut self,
         name: &Arc<str>,
-        told: ModelRoute,
-        replicas_met: &mut u64,
-        reach: &mut impl FnMut(&ReplicaRoute) -> Option<R>,
+        entry: ModelRoute,
+        replica_counter: &mut u64,
+        resolve: &mut impl FnMut(&ReplicaRoute) -> Option<R>,
     ) {
         self.is_served = true;
         let mut same_weights = true;
-        for route in told.versions {
+        for route in entry.versions {
             let mut versions = self.versions.iter();
-            let known = versions.position(|version| version.route.version == route.version);
-            let position = known.unwrap_or_else(|| {
+            let existing = versions.position(|version| version.route.version == route.version);
+            let position = existing.unwrap_or_else(|| {
                 self.versions.push(Version::new(name, &route));
                 self.versions.len() - 1
             });
             let version = &mut self.versions[position];
-            same_weights &= known.is_some() && version.route.weight_percent == route.weight_percent;
-            version.follow(route, replicas_met, reach);
+            same_weights &=
+                existing.is_some() && version.route.weight_percent == route.weight_percent;
+            version.update(route, replica_counter, resolve);
         }
         for version in self
             .versions
@@ -461,26 +478,26 @@ impl<R: Clone> Model<R> {
         if !same_weights {
             self.versions
                 .iter_mut()
-                .for_each(|version| version.owed = 0);
+                .for_each(|version| version.credit = 0);
         }
     }
 
     /// Which version answers.
     fn choose(
         &mut self,
-        asked: Option<u64>,
-        tried: &mut Tried,
+        pinned: Option<u64>,
+        tried: &mut RetryState,
         now_us: u64,
-    ) -> Result<usize, NoWay> {
+    ) -> Result<usize, RouteError> {
         let served = |versions: &[Version<R>]| -> Vec<u64> {
             let served = versions.iter().filter(|version| version.is_served);
             served
                 .map(|version| version.route.version)
-                .take(MOST_LISTED)
+                .take(MAX_LISTED)
                 .collect()
         };
-        let before = tried.last.as_ref().map(|(ticket, _)| ticket.version);
-        if let Some(number) = asked.or(before) {
+        let previous = tried.last.as_ref().map(|(ticket, _)| ticket.version);
+        if let Some(number) = pinned.or(previous) {
             let mut versions = self.versions.iter();
             let position =
                 versions.position(|version| version.is_served && version.route.version == number);
@@ -488,8 +505,8 @@ impl<R: Clone> Model<R> {
                 Some(position) if self.versions[position].has_untried(&tried.replicas) => {
                     return Ok(position);
                 }
-                None if asked.is_some() && before.is_none() => {
-                    return Err(NoWay::NoVersion(served(&self.versions)));
+                None if pinned.is_some() && previous.is_none() => {
+                    return Err(RouteError::NoVersion(served(&self.versions)));
                 }
                 _ => {}
             }
@@ -499,23 +516,23 @@ impl<R: Clone> Model<R> {
             let mut versions = self.versions.iter_mut();
             if let Some(version) = versions.find(|version| version.route.version == ticket.version)
             {
-                let took_us = now_us.saturating_sub(ticket.began_us);
-                version.counted.count(status, took_us, false);
+                let latency_us = now_us.saturating_sub(ticket.started_us);
+                version.counters.record(status, latency_us, false);
             }
         }
-        let turn = match asked {
+        let picked = match pinned {
             Some(_) => None,
             None => round_robin::next(self.versions.iter_mut().map(|version| round_robin::Share {
                 weight: match version.is_served && version.has_untried(&tried.replicas) {
                     true => version.route.weight_percent,
                     false => 0,
                 },
-                owed: &mut version.owed,
+                credit: &mut version.credit,
             })),
         };
-        turn.ok_or_else(|| match tried.replicas.is_empty() {
-            true => NoWay::NotReady(served(&self.versions)),
-            false => NoWay::AllTried,
+        picked.ok_or_else(|| match tried.replicas.is_empty() {
+            true => RouteError::NotReady(served(&self.versions)),
+            false => RouteError::AllTried,
         })
     }
 }
@@ -528,54 +545,54 @@ impl<R: Clone> Version<R> {
                 ..route.clone()
             },
             is_served: true,
-            owed: 0,
+            credit: 0,
             replicas: Vec::new(),
-            copies_owed: 0,
+            shadow_credit: 0,
             waiting: 0,
-            turn: 0,
-            seen: Seen::default(),
-            counted: Counted::new(Arc::clone(model), route.version),
+            cursor: 0,
+            probes: ProbeSchedule::default(),
+            counters: TrafficCounters::new(Arc::clone(model), route.version),
         }
     }
 
-    fn follow(
+    fn update(
         &mut self,
-        told: VersionRoute,
-        replicas_met: &mut u64,
-        reach: &mut impl FnMut(&ReplicaRoute) -> Option<R>,
+        entry: VersionRoute,
+        replica_counter: &mut u64,
+        resolve: &mut impl FnMut(&ReplicaRoute) -> Option<R>,
     ) {
         self.is_served = true;
-        self.route.weight_percent = told.weight_percent;
-        self.route.canary = told.canary;
-        self.route.stateful = told.stateful;
-        self.route.asleep = told.asleep;
-        self.route.shadow_percent = told.shadow_percent;
-        for route in told.replicas {
+        self.route.weight_percent = entry.weight_percent;
+        self.route.canary = entry.canary;
+        self.route.stateful = entry.stateful;
+        self.route.asleep = entry.asleep;
+        self.route.shadow_percent = entry.shadow_percent;
+        for route in entry.replicas {
             let mut replicas = self.replicas.iter_mut();
-            if let Some(known) = replicas.find(|replica| replica.route == route) {
-                known.is_served = true;
-            } else if let Some(way) = reach(&route) {
-                *replicas_met += 1;
+            if let Some(existing) = replicas.find(|replica| replica.route == route) {
+                existing.is_served = true;
+            } else if let Some(upstream) = resolve(&route) {
+                *replica_counter += 1;
                 self.replicas.push(Replica {
-                    number: *replicas_met,
+                    number: *replica_counter,
                     route,
                     is_served: true,
-                    way,
-                    standing: Standing::default(),
+                    upstream,
+                    health: ReplicaHealth::default(),
                 });
             }
         }
         let served = self.replicas.iter().filter(|replica| replica.is_served);
-        let others = Others::of(served.map(|replica| &replica.standing));
+        let peers = PeerHealth::summarize(served.map(|replica| &replica.health));
         // Those that answered may be the ones that have left.
-        if others.aside * 2 > others.count {
+        if peers.ejected * 2 > peers.count {
             self.replicas
                 .iter_mut()
-                .for_each(|replica| replica.standing.take_back());
+                .for_each(|replica| replica.health.reinstate());
         }
     }
 
-    fn is_on_trial(&self) -> bool {
+    fn is_canary(&self) -> bool {
         self.is_served && self.route.canary
     }
 
@@ -586,28 +603,28 @@ impl<R: Clone> Version<R> {
 
     fn pick(&mut self, tried: &[u64], now_us: u64) -> Option<usize> {
         let count = self.replicas.len();
-        self.turn = (self.turn + 1) % count.max(1);
-        let turns = (self.turn..count).chain(0..self.turn);
-        let able = turns.map(|position| (position, &self.replicas[position]));
-        let able =
-            able.filter(|(_, replica)| replica.is_served && !tried.contains(&replica.number));
+        self.cursor = (self.cursor + 1) % count.max(1);
+        let rotation = (self.cursor..count).chain(0..self.cursor);
+        let eligible = rotation.map(|position| (position, &self.replicas[position]));
+        let eligible =
+            eligible.filter(|(_, replica)| replica.is_served && !tried.contains(&replica.number));
         pick(
-            able.map(|(position, replica)| (position, &replica.standing)),
+            eligible.map(|(position, replica)| (position, &replica.health)),
             now_us,
         )
     }
 
-    fn begin(&mut self, replica: usize, table: u64, now_us: u64, is_trial: bool) -> Way<R> {
+    fn begin(&mut self, replica: usize, table: u64, now_us: u64, is_probe: bool) -> Selection<R> {
         let replica = &mut self.replicas[replica];
-        replica.standing.begin(now_us);
-        self.seen.begin(now_us);
-        Way {
-            to: replica.way.clone(),
+        replica.health.begin(now_us);
+        self.probes.record_request(now_us);
+        Selection {
+            upstream: replica.upstream.clone(),
             ticket: Ticket {
-                model: Arc::clone(&self.counted.model),
+                model: Arc::clone(&self.counters.model),
                 version: self.route.version,
-                began_us: now_us,
-                is_trial,
+                started_us: now_us,
+                is_probe,
                 replica: replica.number,
                 table,
             },

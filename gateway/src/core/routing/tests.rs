@@ -6,10 +6,10 @@ use proptest::prelude::*;
 const SECOND_US: u64 = 1_000_000;
 
 /// `(version, weight, canary, replicas)`.
-type Told<'a> = (u64, u32, bool, &'a [&'a str]);
+type VersionSpec<'a> = (u64, u32, bool, &'a [&'a str]);
 
-fn table(index: u64, versions: &[Told<'_>]) -> RouteTable {
-    let version = |(version, weight_percent, canary, replicas): &Told<'_>| VersionRoute {
+fn table(index: u64, versions: &[VersionSpec<'_>]) -> RouteTable {
+    let version = |(version, weight_percent, canary, replicas): &VersionSpec<'_>| VersionRoute {
         version: *version,
         weight_percent: *weight_percent,
         canary: *canary,
@@ -34,40 +34,48 @@ fn table(index: u64, versions: &[Told<'_>]) -> RouteTable {
     }
 }
 
-fn follow(routing: &mut Routing<String>, index: u64, versions: &[Told<'_>]) {
-    routing.follow(table(index, versions), |replica| Some(replica.id.clone()));
+fn update(routing: &mut Routing<String>, index: u64, versions: &[VersionSpec<'_>]) {
+    routing.update(table(index, versions), |replica| Some(replica.id.clone()));
 }
 
-fn routing(versions: &[Told<'_>]) -> Routing<String> {
+fn routing(versions: &[VersionSpec<'_>]) -> Routing<String> {
     let mut routing = Routing::default();
-    follow(&mut routing, 1, versions);
+    update(&mut routing, 1, versions);
     routing
 }
 
-fn ask(routing: &mut Routing<String>, path: &str, now_us: u64) -> Result<Way<String>, NoWay> {
-    routing.choose(&Asked::of(path), &mut Tried::default(), now_us)
+fn route(
+    routing: &mut Routing<String>,
+    path: &str,
+    now_us: u64,
+) -> Result<Selection<String>, RouteError> {
+    routing.choose(
+        &RequestTarget::parse(path),
+        &mut RetryState::default(),
+        now_us,
+    )
 }
 
-fn answered(status: u16) -> Ending {
-    Ending {
-        heard: Some(if status < 500 {
-            Heard::Well
+fn completed(status: u16) -> Completion {
+    Completion {
+        outcome: Some(if status < 500 {
+            Outcome::Success
         } else {
-            Heard::Error
+            Outcome::Error
         }),
         status: Some(status),
-        took_us: 100,
+        latency_us: 100,
     }
 }
 
-const PASSED_ON: Ending = Ending {
-    heard: Some(Heard::Gone),
+const RETRIED: Completion = Completion {
+    outcome: Some(Outcome::Unreachable),
     status: None,
-    took_us: 0,
+    latency_us: 0,
 };
 
 #[test]
-fn a_hundred_requests_are_shared_by_weight_also_over_tables_that_change_something_else() {
+fn weights_hold_across_unrelated_table_updates() {
     let mut routing = routing(&[
         (1, 99, false, &["a"]),
         (2, 1, true, &["b"]),
@@ -75,15 +83,15 @@ fn a_hundred_requests_are_shared_by_weight_also_over_tables_that_change_somethin
     ]);
     let mut counts = BTreeMap::new();
     for request in 0..200 {
-        let way = ask(&mut routing, "/churn", 0).unwrap();
-        *counts.entry(way.to).or_insert(0) += 1;
-        routing.end(&way.ticket, answered(200), 0);
+        let selection = route(&mut routing, "/churn", 0).unwrap();
+        *counts.entry(selection.upstream).or_insert(0) += 1;
+        routing.end(&selection.ticket, completed(200), 0);
         let more: &[&str] = if request % 2 == 0 {
             &["a", "d"]
         } else {
             &["a"]
         };
-        follow(
+        update(
             &mut routing,
             2 + request,
             &[
@@ -98,174 +106,189 @@ fn a_hundred_requests_are_shared_by_weight_also_over_tables_that_change_somethin
 }
 
 #[test]
-fn a_postponed_replica_is_chosen_again_and_is_no_error_of_its_version() {
+fn postponed_replica_is_retried_without_counting_an_error() {
     for path in ["/churn", "/churn/v1"] {
         let mut routing = routing(&[(1, 100, false, &["a", "b"])]);
-        let (asked, mut tried) = (Asked::of(path), Tried::default());
+        let (target, mut tried) = (RequestTarget::parse(path), RetryState::default());
         for _ in 0..2 {
-            let way = routing.choose(&asked, &mut tried, 0).unwrap();
-            routing.end(&way.ticket, PASSED_ON, 0);
-            tried.postpone(&way.ticket);
+            let selection = routing.choose(&target, &mut tried, 0).unwrap();
+            routing.end(&selection.ticket, RETRIED, 0);
+            tried.postpone(&selection.ticket);
         }
         assert_eq!(
-            routing.choose(&asked, &mut tried, 0).unwrap_err(),
-            NoWay::AllTried
+            routing.choose(&target, &mut tried, 0).unwrap_err(),
+            RouteError::AllTried
         );
         assert_eq!(tried.count(), 0);
         assert!(routing.take_counts().is_empty());
         assert!(tried.resume());
-        assert!(routing.choose(&asked, &mut tried, 0).is_ok());
+        assert!(routing.choose(&target, &mut tried, 0).is_ok());
         assert!(!tried.resume());
     }
 }
 
 #[test]
-fn what_cannot_be_answered_says_what_could_be() {
+fn route_errors_list_served_alternatives() {
     let mut routing = Routing::default();
-    assert_eq!(ask(&mut routing, "/churn", 0).unwrap_err(), NoWay::NoTable);
-    follow(
+    assert_eq!(
+        route(&mut routing, "/churn", 0).unwrap_err(),
+        RouteError::NoTable
+    );
+    update(
         &mut routing,
         1,
         &[(1, 0, false, &["a"]), (2, 100, false, &[])],
     );
     for (path, expected) in [
-        ("/prices", NoWay::NoModel(vec!["churn".to_owned()])),
-        ("/churn/v9", NoWay::NoVersion(vec![1, 2])),
-        ("/churn", NoWay::NotReady(vec![1, 2])),
-        ("/churn/v2", NoWay::NotReady(vec![1, 2])),
+        ("/prices", RouteError::NoModel(vec!["churn".to_owned()])),
+        ("/churn/v9", RouteError::NoVersion(vec![1, 2])),
+        ("/churn", RouteError::NotReady(vec![1, 2])),
+        ("/churn/v2", RouteError::NotReady(vec![1, 2])),
     ] {
-        assert_eq!(ask(&mut routing, path, 0).unwrap_err(), expected, "{path}");
+        assert_eq!(
+            route(&mut routing, path, 0).unwrap_err(),
+            expected,
+            "{path}"
+        );
     }
-    assert_eq!(ask(&mut routing, "/churn/v1", 0).unwrap().to, "a");
-    follow(&mut routing, 2, &[]);
+    assert_eq!(route(&mut routing, "/churn/v1", 0).unwrap().upstream, "a");
+    update(&mut routing, 2, &[]);
     assert_eq!(
-        ask(&mut routing, "/churn", 0).unwrap_err(),
-        NoWay::NotReady(vec![])
+        route(&mut routing, "/churn", 0).unwrap_err(),
+        RouteError::NotReady(vec![])
     );
 }
 
 #[test]
-fn equally_busy_replicas_take_turns_and_a_busy_one_waits() {
+fn rotates_among_equally_loaded_replicas_and_avoids_busy_ones() {
     let mut routing = routing(&[(1, 100, false, &["a", "b", "c"])]);
-    let ways: Vec<_> = (0..3)
-        .map(|_| ask(&mut routing, "/churn", 0).unwrap())
+    let selections: Vec<_> = (0..3)
+        .map(|_| route(&mut routing, "/churn", 0).unwrap())
         .collect();
-    let mut replicas: Vec<&str> = ways.iter().map(|way| way.to.as_str()).collect();
+    let mut replicas: Vec<&str> = selections
+        .iter()
+        .map(|selection| selection.upstream.as_str())
+        .collect();
     replicas.sort_unstable();
     assert_eq!(replicas, ["a", "b", "c"]);
-    routing.end(&ways[1].ticket, answered(200), 0);
-    assert_eq!(ask(&mut routing, "/churn", 0).unwrap().to, ways[1].to);
+    routing.end(&selections[1].ticket, completed(200), 0);
+    assert_eq!(
+        route(&mut routing, "/churn", 0).unwrap().upstream,
+        selections[1].upstream
+    );
 }
 
 #[test]
-fn a_request_that_failed_goes_to_each_other_replica_once_then_to_another_version_and_counts_against_the_first()
- {
+fn retries_each_replica_once_then_falls_back_to_another_version() {
     let mut routing = routing(&[(1, 1, false, &["a"]), (2, 99, true, &["b", "c"])]);
-    let mut tried = Tried::default();
+    let mut tried = RetryState::default();
     let mut seen = Vec::new();
-    while let Ok(way) = routing.choose(&Asked::of("/churn"), &mut tried, 5) {
-        seen.push(way.to);
-        routing.end(&way.ticket, PASSED_ON, 5);
-        tried.note(way.ticket, 502);
+    while let Ok(selection) = routing.choose(&RequestTarget::parse("/churn"), &mut tried, 5) {
+        seen.push(selection.upstream);
+        routing.end(&selection.ticket, RETRIED, 5);
+        tried.record_failure(selection.ticket, 502);
     }
     seen[..2].sort_unstable();
     assert_eq!(seen, ["b", "c", "a"]);
     let counts = routing.take_counts();
-    let told: Vec<_> = counts
+    let errors: Vec<_> = counts
         .iter()
         .map(|counted| (counted.version, counted.statuses[&502]))
         .collect();
-    assert_eq!(told, [(1, 1), (2, 1)]);
+    assert_eq!(errors, [(1, 1), (2, 1)]);
 }
 
 #[test]
-fn a_version_that_was_named_is_not_replaced_by_another() {
+fn pinned_version_never_falls_back() {
     let mut routing = routing(&[(1, 50, false, &["a"]), (2, 50, false, &["b"])]);
-    let mut tried = Tried::default();
-    let asked = Asked::of("/churn/v2");
-    let way = routing.choose(&asked, &mut tried, 0).unwrap();
-    routing.end(&way.ticket, PASSED_ON, 0);
-    tried.note(way.ticket, 502);
+    let mut tried = RetryState::default();
+    let target = RequestTarget::parse("/churn/v2");
+    let selection = routing.choose(&target, &mut tried, 0).unwrap();
+    routing.end(&selection.ticket, RETRIED, 0);
+    tried.record_failure(selection.ticket, 502);
     assert_eq!(
-        routing.choose(&asked, &mut tried, 0).unwrap_err(),
-        NoWay::AllTried
+        routing.choose(&target, &mut tried, 0).unwrap_err(),
+        RouteError::AllTried
     );
 }
 
 #[test]
-fn a_gateway_says_that_it_has_left_a_table_when_the_last_request_by_it_has_ended() {
+fn old_table_stays_active_until_its_last_request_ends() {
     let mut routing = routing(&[(1, 100, false, &["a"])]);
-    let long = ask(&mut routing, "/churn", 0).unwrap();
-    follow(&mut routing, 5, &[(2, 100, false, &["b"])]);
-    let newer = ask(&mut routing, "/churn", 0).unwrap();
-    assert_eq!(newer.to, "b");
-    assert_eq!(routing.settled(), Some(1));
-    follow(&mut routing, 9, &[(2, 100, false, &["b"])]);
+    let long = route(&mut routing, "/churn", 0).unwrap();
+    update(&mut routing, 5, &[(2, 100, false, &["b"])]);
+    let newer = route(&mut routing, "/churn", 0).unwrap();
+    assert_eq!(newer.upstream, "b");
+    assert_eq!(routing.oldest_active_table(), Some(1));
+    update(&mut routing, 9, &[(2, 100, false, &["b"])]);
     let counts = routing.take_counts();
     assert_eq!(
         counts.iter().map(|counted| counted.in_flight).sum::<u64>(),
         2
     );
-    routing.end(&long.ticket, answered(200), 0);
-    assert_eq!(routing.settled(), Some(5));
-    routing.end(&newer.ticket, answered(200), 0);
-    assert_eq!(routing.settled(), Some(9));
+    routing.end(&long.ticket, completed(200), 0);
+    assert_eq!(routing.oldest_active_table(), Some(5));
+    routing.end(&newer.ticket, completed(200), 0);
+    assert_eq!(routing.oldest_active_table(), Some(9));
     let counts = routing.take_counts();
     assert_eq!(counts.len(), 2, "what has left is told of to the end");
     assert!(routing.take_counts().is_empty());
-    assert_eq!(routing.ways(), ["b"]);
+    assert_eq!(routing.upstreams(), ["b"]);
 }
 
 #[test]
-fn a_replica_at_another_address_is_another_replica() {
+fn endpoint_change_replaces_replica() {
     let mut routing = routing(&[(1, 100, false, &["a"])]);
-    let before = ask(&mut routing, "/churn", 0).unwrap();
+    let before = route(&mut routing, "/churn", 0).unwrap();
     let mut moved = table(2, &[(1, 100, false, &["a"])]);
     moved.models[0].versions[0].replicas[0].endpoint = "unix:/elsewhere".to_owned();
-    routing.follow(moved, |replica| Some(replica.endpoint.clone()));
+    routing.update(moved, |replica| Some(replica.endpoint.clone()));
     assert_eq!(
-        ask(&mut routing, "/churn", 0).unwrap().to,
+        route(&mut routing, "/churn", 0).unwrap().upstream,
         "unix:/elsewhere"
     );
-    routing.end(&before.ticket, answered(200), 0);
+    routing.end(&before.ticket, completed(200), 0);
 }
 
 #[test]
-fn a_quiet_version_on_trial_and_those_beside_it_are_asked_and_no_other() {
+fn probes_only_canary_and_baseline_versions() {
     let mut routing = routing(&[
         (1, 90, false, &["a"]),
         (2, 10, true, &["b"]),
         (3, 0, false, &["c"]),
     ]);
-    assert!(routing.has_trials());
-    let trials = routing.trials(0);
-    let asked: Vec<&str> = trials.iter().map(|way| way.to.as_str()).collect();
-    assert_eq!(asked, ["a", "b"]);
-    assert!(routing.trials(50_000).is_empty(), "one at a time");
-    for trial in &trials {
-        routing.end(&trial.ticket, answered(200), 60_000);
+    assert!(routing.has_canaries());
+    let probes = routing.start_probes(0);
+    let probed: Vec<&str> = probes
+        .iter()
+        .map(|selection| selection.upstream.as_str())
+        .collect();
+    assert_eq!(probed, ["a", "b"]);
+    assert!(routing.start_probes(50_000).is_empty(), "one at a time");
+    for probe in &probes {
+        routing.end(&probe.ticket, completed(200), 60_000);
     }
     assert_eq!(
         routing
             .take_counts()
             .iter()
-            .map(|counted| counted.trials)
+            .map(|counted| counted.probes)
             .sum::<u64>(),
         2
     );
-    follow(
+    update(
         &mut routing,
         2,
         &[(1, 90, false, &["a"]), (2, 10, false, &["b"])],
     );
-    assert!(!routing.has_trials());
-    assert!(routing.trials(SECOND_US).is_empty());
+    assert!(!routing.has_canaries());
+    assert!(routing.start_probes(SECOND_US).is_empty());
 }
 
 #[derive(Debug, Clone)]
 enum Step {
-    Follow(Vec<(u64, u32, Vec<u8>)>),
-    Ask(Option<u64>),
+    Update(Vec<(u64, u32, Vec<u8>)>),
+    Request(Option<u64>),
     End(usize, u16),
     Report,
 }
@@ -274,8 +297,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let replicas = proptest::collection::vec(0_u8..6, 0..4);
     let versions = proptest::collection::vec((1_u64..4, 0_u32..3, replicas), 0..3);
     let step = prop_oneof![
-        1 => versions.prop_map(Step::Follow),
-        6 => proptest::option::of(1_u64..4).prop_map(Step::Ask),
+        1 => versions.prop_map(Step::Update),
+        6 => proptest::option::of(1_u64..4).prop_map(Step::Request),
         6 => (0_usize..8, prop_oneof![Just(200_u16), Just(500), Just(0)]).prop_map(|(which, status)| Step::End(which, status)),
         1 => Just(Step::Report),
     ];
@@ -284,15 +307,15 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 proptest! {
     #[test]
-    fn every_request_goes_where_the_newest_table_says_and_is_counted_once(steps in steps()) {
+    fn requests_follow_latest_table_and_are_counted_once(steps in steps()) {
         let mut routing: Routing<String> = Routing::default();
         let mut newest: Vec<(u64, u32, Vec<u8>)> = Vec::new();
-        let mut under_way: Vec<(u64, Way<String>)> = Vec::new();
+        let mut pending: Vec<(u64, Selection<String>)> = Vec::new();
         let (mut index, mut ended, mut counted, mut now_us) = (0, 0, 0, 0);
         for step in steps {
             now_us += 10_000;
             match step {
-                Step::Follow(mut versions) => {
+                Step::Update(mut versions) => {
                     versions.sort_by_key(|(version, ..)| *version);
                     versions.dedup_by_key(|(version, ..)| *version);
                     index += 1;
@@ -303,43 +326,43 @@ proptest! {
                         replicas.iter().map(|replica| format!("{version}-{replica}")).collect()
                     }).collect();
                     let names: Vec<Vec<&str>> = names.iter().map(|names| names.iter().map(String::as_str).collect()).collect();
-                    let told: Vec<Told<'_>> = versions.iter().zip(&names)
+                    let listed: Vec<VersionSpec<'_>> = versions.iter().zip(&names)
                         .map(|((version, weight, _), names)| (*version, *weight, false, names.as_slice())).collect();
-                    follow(&mut routing, index, &told);
+                    update(&mut routing, index, &listed);
                     newest = versions;
                 }
-                Step::Ask(version) => {
+                Step::Request(version) => {
                     let path = version.map_or("/churn".to_owned(), |version| format!("/churn/v{version}"));
-                    let able = |(number, weight, replicas): &&(u64, u32, Vec<u8>)| {
+                    let is_eligible = |(number, weight, replicas): &&(u64, u32, Vec<u8>)| {
                         !replicas.is_empty() && version.map_or(*weight > 0, |version| version == *number)
                     };
-                    match ask(&mut routing, &path, now_us) {
-                        Ok(way) => {
-                            let told = newest.iter().filter(able).find(|(number, ..)| *number == way.ticket.version);
-                            let (number, _, replicas) = told.expect("a version of the newest table");
-                            let is_told = replicas.iter().any(|replica| way.to == format!("{number}-{replica}"));
-                            prop_assert!(is_told);
-                            under_way.push((index, way));
+                    match route(&mut routing, &path, now_us) {
+                        Ok(selection) => {
+                            let listed = newest.iter().filter(is_eligible).find(|(number, ..)| *number == selection.ticket.version);
+                            let (number, _, replicas) = listed.expect("a version of the newest table");
+                            let is_listed = replicas.iter().any(|replica| selection.upstream == format!("{number}-{replica}"));
+                            prop_assert!(is_listed);
+                            pending.push((index, selection));
                         }
-                        Err(_) => prop_assert!(!newest.iter().any(|version| able(&version))),
+                        Err(_) => prop_assert!(!newest.iter().any(|version| is_eligible(&version))),
                     }
                 }
-                Step::End(which, status) if !under_way.is_empty() => {
-                    let (_, way) = under_way.remove(which % under_way.len());
-                    let ending = if status == 0 { PASSED_ON } else { answered(status) };
+                Step::End(which, status) if !pending.is_empty() => {
+                    let (_, selection) = pending.remove(which % pending.len());
+                    let completion = if status == 0 { RETRIED } else { completed(status) };
                     ended += u64::from(status != 0);
-                    routing.end(&way.ticket, ending, now_us);
+                    routing.end(&selection.ticket, completion, now_us);
                 }
                 Step::End(..) => {}
                 Step::Report => {
                     let counts = routing.take_counts();
                     counted += counts.iter().flat_map(|version| version.statuses.values()).sum::<u64>();
                     let in_flight: u64 = counts.iter().map(|version| version.in_flight).sum();
-                    prop_assert_eq!(in_flight, under_way.len() as u64);
+                    prop_assert_eq!(in_flight, pending.len() as u64);
                 }
             }
-            let oldest = under_way.iter().map(|(index, _)| *index).min();
-            prop_assert_eq!(routing.settled(), oldest.or((index > 0).then_some(index)));
+            let oldest = pending.iter().map(|(index, _)| *index).min();
+            prop_assert_eq!(routing.oldest_active_table(), oldest.or((index > 0).then_some(index)));
         }
         let counts = routing.take_counts();
         counted += counts.iter().flat_map(|version| version.statuses.values()).sum::<u64>();

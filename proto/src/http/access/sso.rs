@@ -6,9 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Path to which the provider sends browsers back.
-pub const SIGN_ON_CALLBACK: &str = "/v1/sign-on/callback";
+pub const SSO_CALLBACK_PATH: &str = "/v1/sign-on/callback";
 /// Prefix of the tokens that `platform login` gets by signing on. `platform logout` revokes them.
-pub const SIGN_ON_CLI_PREFIX: &str = "plt_cli_";
+pub const SSO_CLI_TOKEN_PREFIX: &str = "plt_cli_";
 
 /// New settings of sign-on.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]

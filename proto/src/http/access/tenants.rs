@@ -46,7 +46,7 @@ pub struct TenantView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
     /// Its part of the idle GPUs, relative to the other tenants with the same parent.
-    #[serde(default = "one")]
+    #[serde(default = "default_weight")]
     pub weight: u32,
     /// Number of its runs that have not ended.
     pub live_runs: u64,
@@ -57,7 +57,7 @@ pub struct TenantView {
     pub exceptions: Vec<ExceptionView>,
 }
 
-fn one() -> u32 {
+fn default_weight() -> u32 {
     1
 }
 

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 /// A report from the database, with the records that are missing from it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct FromBooks<T> {
+pub struct ReportWithGaps<T> {
     /// The report.
     #[serde(flatten)]
     pub report: T,
@@ -16,7 +16,7 @@ pub struct FromBooks<T> {
 }
 
 /// The description of the report itself, with one field more.
-impl<T: JsonSchema> JsonSchema for FromBooks<T> {
+impl<T: JsonSchema> JsonSchema for ReportWithGaps<T> {
     fn schema_name() -> Cow<'static, str> {
         T::schema_name()
     }
@@ -27,8 +27,8 @@ impl<T: JsonSchema> JsonSchema for FromBooks<T> {
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let mut missing = generator.subschema_for::<MissingRecords>();
-        let meaning = "Records of the period that the database lacks. Absent: none.";
-        missing.insert("description".to_owned(), meaning.into());
+        let description = "Records of the period that the database lacks. Absent: none.";
+        missing.insert("description".to_owned(), description.into());
         let mut schema = T::json_schema(generator);
         schema.ensure_object()["properties"]["missing"] = missing.to_value();
         schema

@@ -1,7 +1,7 @@
 //! Runs of a period, for simulations.
 
 use crate::http::RunSpec;
-use platform_spec::Spell;
+use platform_spec::AllocationPeriod;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub struct HistoryRun {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub array: Option<String>,
     /// Times in which it held devices, oldest first.
-    pub spells: Vec<Spell>,
+    pub spells: Vec<AllocationPeriod>,
     /// `succeeded`, `failed` or `cancelled`. Absent: it has not ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,

@@ -1,8 +1,8 @@
 //! Runs: submit, list, watch and explain.
 
 use crate::http::{
-    ArrayView, BudgetView, ElementCount, ElementView, MetricLatest, Outlook, Progress, RunSpec,
-    SweepRequest,
+    ArrayView, BudgetView, ElementCount, ElementView, MetricLatest, Progress, RunSpec,
+    StartEstimate, SweepRequest,
 };
 use platform_spec::Justification;
 use schemars::JsonSchema;
@@ -77,7 +77,7 @@ pub struct SubmitResponse {
     pub reasons: Vec<String>,
     /// What it would wait for, if `start_estimate` was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outlook: Option<Outlook>,
+    pub outlook: Option<StartEstimate>,
 }
 platform_spec::serialize_both_names!(SubmitResponse: outlook as "start_estimate");
 
@@ -268,7 +268,7 @@ pub struct Explanation {
     pub queue_ahead: u64,
     /// What it waits for and when it is expected to start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outlook: Option<Outlook>,
+    pub outlook: Option<StartEstimate>,
     /// What to do next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,

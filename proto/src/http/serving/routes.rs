@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_ends_above_what_it_counts_and_the_one_before_below() {
+    fn latency_falls_within_its_bucket_bounds() {
         for duration_us in [1_u64, 2, 3, 8, 9, 100, 1_000, 1_024, 65_536, 3_600_000_000] {
             let bucket = latency_bucket(duration_us);
             let exact = duration_us as f64;

@@ -142,6 +142,6 @@ fn counts_lines_and_words_outside_tests() {
 
 #[test]
 #[should_panic(expected = "src/a/missing.rs")]
-fn a_missing_file_is_an_error() {
+fn missing_module_file_panics() {
     load("mod missing;");
 }

@@ -18,7 +18,7 @@ fn resolved(selection: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn the_feature_anchor_selects_the_features_of_the_whole_workspace() {
+fn feature_anchor_enables_all_workspace_features() {
     let anchor = resolved("--package=workspace-features");
     let workspace = resolved("--workspace");
     assert!(workspace.iter().any(|line| line.starts_with("tokio ")));

@@ -14,17 +14,17 @@ const PLANNER: &[&str] = &[
 
 /// All that the checker imports from the product: data types, the plan, and the limits at which a plan is truncated.
 const ALLOWED_IMPORTS: &str = "\
-    Attempt DeviceDescription DeviceId MOST_LINES_REFUSED MOST_PLACEMENTS MemberPhase MemberPlacement Node NodeName \
-    Placement Plan Policy PoolName PoolOrder Preemption Quota Reservation Run RunId RunPhase State Tenant TenantName \
-    WorkloadSpec";
+    Attempt DeviceDescription DeviceId MAX_BLOCKED_QUEUES MAX_PLACEMENTS Node NodeName Placement Plan Policy \
+    PoolName PoolOrder Preemption Quota RankPhase RankPlacement Reservation Run RunId RunPhase State Tenant \
+    TenantName WorkloadSpec";
 
 /// Methods and fields by which the planner and admission decide. A receiver is given where the checker has its own
 /// function of the same name.
 const FORBIDDEN_NAMES: &str = "\
-    claim_beside claim_on fits_empty fits_now fits_without gpu_memory_cap_mib held_milli held_since_us is_of_model \
-    is_owed_at_once lets_start level_of longest_limit_ms may_move_for memory_on metered_models queues reclaims_as \
-    shares_time spare_for state.exempt_until_us state.idle_milli state.idle_on state.used_milli state.used_on \
-    tenant_and_above time_sharing_bound";
+    allows_backfill can_reclaim_now can_reclaim_with fits_empty fits_now fits_without gpu_memory_cap_mib held_milli \
+    held_since_us level_of matches_gpu_model max_backfill_ms may_move_for memory_on models_with_quotas \
+    preemption_reason preemption_reason_with queues shares_time spare_for state.exempt_until_us state.idle_milli \
+    state.idle_on state.used_milli state.used_on tenant_and_ancestors time_sharing_bound";
 
 #[test]
 fn checker_imports_exactly_the_allowed_items() {

@@ -61,7 +61,7 @@ fn summary(logs: &[&str], allowed_skips: Option<&str>) -> (String, bool) {
 }
 
 #[test]
-fn names_each_skip_and_ends_with_each_failed_test_and_its_cause() {
+fn lists_skips_then_failures_with_their_causes() {
     let expected = "skipped: gpu (no NVIDIA device)
 skipped: ignored test crash::child (started by its parent)
 skipped: test docker::starts (no Docker daemon)
@@ -81,7 +81,7 @@ FAILED tests/test_run.py::test_tags - assert 1 == 2
 }
 
 #[test]
-fn a_test_program_that_is_killed_counts_as_a_failure() {
+fn killed_test_binary_counts_as_failure() {
     let killed = "process didn't exit successfully: `deps/agent-94e3` (signal: 9, SIGKILL: kill)";
     let log = format!("Caused by:\n  {killed}\n== Rust: FAILED, 1 s\n");
     let expected = format!("0 passed, 1 failed, 0 skipped\nfailed: Rust\n{killed}\n");
@@ -89,7 +89,7 @@ fn a_test_program_that_is_killed_counts_as_a_failure() {
 }
 
 #[test]
-fn a_step_without_tests_that_fails_shows_its_last_lines() {
+fn failed_step_without_tests_shows_its_last_lines() {
     let log = "error: rejected licence\n== licences: FAILED, 1 s\n";
     let expected =
         "16 passed, 1 failed, 0 skipped\nfailed: licences\n    error: rejected licence\n";
@@ -97,7 +97,7 @@ fn a_step_without_tests_that_fails_shows_its_last_lines() {
 }
 
 #[test]
-fn an_unfinished_step_and_a_run_without_tests_fail() {
+fn fails_on_unfinished_step_or_when_no_tests_ran() {
     for logs in [&[PASSED, "Compiling\n"][..], &[PASSED, ""], &[NO_GPU], &[]] {
         assert!(!summary(logs, None).1, "{logs:?}");
     }

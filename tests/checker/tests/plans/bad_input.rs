@@ -8,43 +8,43 @@ use coordinator_core::runs::{EndKind, RunOutcome};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, Planner, explain, plan};
-use platform_checker::judge;
-use platform_spec::{MemberPhase, RunId, WorkloadSpec};
+use platform_checker::check_plan;
+use platform_spec::{RankPhase, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
-const MANY: u64 = 200_000;
+const BACKLOG_SIZE: u64 = 200_000;
 
-fn right_plan(world: &World) -> Plan {
+fn checked_plan(world: &World) -> Plan {
     let plan = plan(&world.state, world.now_us);
-    assert_eq!(judge(&world.state, &plan, world.now_us), []);
+    assert_eq!(check_plan(&world.state, &plan, world.now_us), []);
     plan
 }
 
 #[test]
-fn runs_that_wait_for_a_pool_that_is_emptied_wait_on_and_cost_nobody_anything() {
+fn runs_queued_for_emptied_pool_do_not_block_others() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.join(describe("gold-1", "gold", "2xH100-80G"));
     let golden = |count| WorkloadSpec {
         pool: Some(pool_name("gold")),
         ..gpus(count)
     };
-    let held = world.submit(golden(2));
+    let running = world.submit(golden(2));
     world.plan_and_place();
-    let waits = world.submit(golden(1));
+    let queued = world.submit(golden(1));
     // Its only node moves away.
-    world.end(held, 0, EndKind::Exited { code: 0 });
+    world.end(running, 0, EndKind::Exited { code: 0 });
     world.join(describe("gold-1", "default", "2xH100-80G"));
-    assert!(right_plan(&world).is_empty());
-    let refused = world.refuse(submit(golden(1)));
+    assert!(checked_plan(&world).is_empty());
+    let rejected = world.reject(submit(golden(1)));
     assert!(
-        refused.message.contains("has no nodes"),
+        rejected.message.contains("has no nodes"),
         "{}",
-        refused.message
+        rejected.message
     );
     let small = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), [small]);
-    world.cancel(waits);
-    assert_eq!(world.outcome(waits), Some(RunOutcome::Cancelled));
+    world.cancel(queued);
+    assert_eq!(world.outcome(queued), Some(RunOutcome::Cancelled));
     // And when nodes come back, so does what waits.
     let again = world.submit(gpus(1));
     world.join(describe("gold-2", "gold", "H100-80G"));
@@ -55,31 +55,31 @@ fn runs_that_wait_for_a_pool_that_is_emptied_wait_on_and_cost_nobody_anything() 
 }
 
 #[test]
-fn runs_that_wait_for_a_model_that_is_renamed_wait_and_are_told_why() {
+fn run_queued_for_renamed_gpu_model_reports_mismatch() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let of_model = |model: &str| WorkloadSpec {
         gpu_model: Some(model.to_owned()),
         ..gpus(1)
     };
-    let held = world.submit(gpus(2));
+    let running = world.submit(gpus(2));
     world.plan_and_place();
-    let waits = world.submit(of_model("A100-80G"));
+    let queued = world.submit(of_model("A100-80G"));
     // A driver that names the same devices otherwise, as one did between two releases.
     world.join(describe("node-1", "default", "2xA100SXM-80G"));
-    world.end(held, 0, EndKind::Exited { code: 0 });
-    assert!(right_plan(&world).is_empty(), "it asked for another");
-    let explained = explain::explain(&world.state, world.run(waits));
+    world.end(running, 0, EndKind::Exited { code: 0 });
+    assert!(checked_plan(&world).is_empty(), "it asked for another");
+    let explained = explain::explain(&world.state, world.run(queued));
     assert_eq!(explained.reasons, ["1 of 1 nodes: model mismatch"]);
-    let refused = world.refuse(submit(of_model("A100-80G")));
-    assert_eq!(refused.allowed.as_deref(), Some("A100SXM-80G"));
+    let rejected = world.reject(submit(of_model("A100-80G")));
+    assert_eq!(rejected.allowed.as_deref(), Some("A100SXM-80G"));
     let renamed = world.submit(of_model("a100sxm"));
     assert_eq!(world.plan_and_place(), [renamed]);
 }
 
 #[test]
-fn a_gang_that_outgrew_its_cluster_waits_and_those_behind_it_start() {
+fn gang_larger_than_shrunken_cluster_does_not_block_queue() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
-    let held = world.submit(gpus(2));
+    let running = world.submit(gpus(2));
     world.plan_and_place();
     let pair = world.submit(WorkloadSpec {
         nodes: 2,
@@ -87,7 +87,7 @@ fn a_gang_that_outgrew_its_cluster_waits_and_those_behind_it_start() {
     });
     // The second node comes back with half of its devices.
     world.join(describe("node-2", "default", "A100-80G"));
-    world.end(held, 0, EndKind::Exited { code: 0 });
+    world.end(running, 0, EndKind::Exited { code: 0 });
     let small = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), [small]);
     world.now_us += 1_000 * MINUTE_US;
@@ -96,37 +96,37 @@ fn a_gang_that_outgrew_its_cluster_waits_and_those_behind_it_start() {
     let next = world.submit(gpus(2));
     assert_eq!(world.plan_and_place(), [next]);
     assert!(world.state.queues().contains(world.run(pair)));
-    let refused = world.refuse(submit(gang(3)));
-    assert_eq!(refused.allowed.as_deref(), Some("up to --nodes 2"));
+    let rejected = world.reject(submit(gang(3)));
+    assert_eq!(rejected.allowed.as_deref(), Some("up to --nodes 2"));
 }
 
 #[test]
-fn a_quota_lowered_below_use_stops_nobody_until_an_owner_asks() {
+fn lowering_quota_preempts_nothing_until_owner_reclaims() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 4, None, None);
-    let held: Vec<RunId> = (0..4).map(|_| world.submit_for("nlp", gpus(1))).collect();
+    let running: Vec<RunId> = (0..4).map(|_| world.submit_for("nlp", gpus(1))).collect();
     world.plan_and_place();
     world.now_us += MINUTE_US;
     world.quota("nlp", 1, Some(2), None);
-    assert!(right_plan(&world).is_empty());
+    assert!(checked_plan(&world).is_empty());
     world.submit_for("nlp", gpus(1));
     assert!(
-        right_plan(&world).is_empty(),
+        checked_plan(&world).is_empty(),
         "and gives it nothing above its limit"
     );
     world.quota("vision", 2, None, None);
     world.submit_for("vision", gpus(2));
-    let plan = right_plan(&world);
+    let plan = checked_plan(&world);
     assert_eq!(plan.preemptions.len(), 2);
     assert!(
         plan.preemptions
             .iter()
-            .all(|stopped| held.contains(&stopped.run))
+            .all(|stopped| running.contains(&stopped.run))
     );
 }
 
 #[test]
-fn the_largest_numbers_there_are_overflow_nothing() {
+fn maximum_values_do_not_overflow() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     for spec in [
         gpus(u32::MAX),
@@ -147,8 +147,8 @@ fn the_largest_numbers_there_are_overflow_nothing() {
             ..gpus(1)
         },
     ] {
-        let refused = world.refuse(submit(spec));
-        assert!(refused.allowed.is_some(), "{refused:?}");
+        let rejected = world.reject(submit(spec));
+        assert!(rejected.allowed.is_some(), "{rejected:?}");
     }
     let longest = world.submit(WorkloadSpec {
         time_limit_ms: Some(u64::MAX),
@@ -157,29 +157,29 @@ fn the_largest_numbers_there_are_overflow_nothing() {
     assert_eq!(world.plan_and_place(), [longest]);
     world.now_us = u64::MAX / 2;
     world.submit(gpus(2));
-    assert!(right_plan(&world).is_empty());
+    assert!(checked_plan(&world).is_empty());
 }
 
 #[test]
-fn a_clock_that_stands_still_or_goes_back_changes_nothing() {
+fn plan_is_stable_when_clock_stalls_or_steps_back() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let guest = world.submit_for("guests", gpus(2));
     assert_eq!(world.plan_and_place(), [guest]);
     world.submit_for("nlp", gpus(1));
     // It is never old enough to give way, and it is said when it will be.
-    let first = right_plan(&world);
-    assert!(first.again_at_us > Some(world.now_us));
+    let first = checked_plan(&world);
+    assert!(first.replan_at_us > Some(world.now_us));
     for _ in 0..100 {
-        assert_eq!(right_plan(&world), first);
+        assert_eq!(checked_plan(&world), first);
         world.apply(Command::Place(commands::Place {
             placements: first.placements.clone(),
         }));
     }
     // A leader whose clock is behind the last one's.
     world.now_us -= 500_000;
-    assert!(right_plan(&world).is_empty());
-    assert_eq!(right_plan(&world).again_at_us, first.again_at_us);
+    assert!(checked_plan(&world).is_empty());
+    assert_eq!(checked_plan(&world).replan_at_us, first.replan_at_us);
 }
 
 /// Without the checks of every invariant, which read the whole state.
@@ -195,15 +195,15 @@ fn apply(state: &mut State, command: Command) -> Vec<Event> {
 }
 
 #[test]
-fn however_many_runs_of_one_user_lengthen_nobody_elses_wait() {
+fn huge_backlog_does_not_delay_other_tenants() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.tenant("modest");
-    let held = world.submit(gpus(8));
+    let running = world.submit(gpus(8));
     world.submit(gpus(8));
     world.plan_and_place();
     let mut state = world.state.clone();
     let shapes = [gpus(1), gpus(2), gpus(4), share(500), gang(2)];
-    for (number, spec) in (0..MANY).zip(shapes.iter().cycle()) {
+    for (number, spec) in (0..BACKLOG_SIZE).zip(shapes.iter().cycle()) {
         apply(&mut state, submit(spec.clone()));
         // The exporter keeps up.
         if number % 1_000 == 0 {
@@ -215,7 +215,7 @@ fn however_many_runs_of_one_user_lengthen_nobody_elses_wait() {
         }
     }
     let waiting = state.queues().waiting(&pool_name("default"));
-    assert_eq!(waiting as u64, MANY);
+    assert_eq!(waiting as u64, BACKLOG_SIZE);
     let modest = WorkloadSpec {
         tenant: Some(tenant_name("modest")),
         ..gpus(8)
@@ -227,12 +227,15 @@ fn however_many_runs_of_one_user_lengthen_nobody_elses_wait() {
     let mut planner = Planner::default();
     assert!(planner.plan(&state, 1_000_000).is_empty());
     // What comes free next is the other's: it holds nothing, and all its runs are but one turn.
-    let (node, mut report) = world.report_of(held, 0, MemberPhase::Ended);
+    let (node, mut report) = world.build_report(running, 0, RankPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
-    let members = vec![report];
+    let ranks = vec![report];
     apply(
         &mut state,
-        Command::Report(commands::Report { node, members }),
+        Command::Report(commands::Report {
+            node,
+            members: ranks,
+        }),
     );
     let placements = planner.plan(&state, 1_000_000).placements;
     let placed: Vec<RunId> = placements.iter().map(|placed| placed.run).collect();

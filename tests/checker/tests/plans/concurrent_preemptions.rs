@@ -4,7 +4,7 @@ use coordinator_core::commands::{Command, QuotaChange};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, plan};
-use platform_checker::{Violation, judge};
+use platform_checker::{Violation, check_plan};
 use platform_spec::{RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
@@ -14,65 +14,65 @@ fn priority(priority: i32, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 /// The plan made now, which is right.
-fn right_plan(world: &World) -> Plan {
+fn checked_plan(world: &World) -> Plan {
     let plan = plan(&world.state, world.now_us);
-    assert_eq!(judge(&world.state, &plan, world.now_us), []);
+    assert_eq!(check_plan(&world.state, &plan, world.now_us), []);
     plan
 }
 
 #[test]
-fn two_claimants_may_be_kept_room_on_one_node_and_others_start_on_the_next() {
+fn two_preemptors_can_share_a_nominated_node() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
     let pair = WorkloadSpec {
         nodes: 2,
         ..share(750)
     };
-    let guests = [0, 1].map(|_| world.submit_for("guests", pair.clone()));
-    for (guest, device) in guests.into_iter().zip([0, 1]) {
-        world.place_on(guest, &[("node-1", &[device]), ("node-2", &[device])]);
+    let borrowers = [0, 1].map(|_| world.submit_for("guests", pair.clone()));
+    for (borrower, device) in borrowers.into_iter().zip([0, 1]) {
+        world.place_on(borrower, &[("node-1", &[device]), ("node-2", &[device])]);
     }
     world.now_us += MINUTE_US;
     let owners = [0, 1].map(|_| world.submit_for("nlp", gpus(1)));
-    assert_eq!(world.plan_and_preempt(), guests);
+    assert_eq!(world.plan_and_preempt(), borrowers);
     let small = [0, 1].map(|_| world.submit_for("others", share(250)));
-    let right = right_plan(&world);
-    let placed: Vec<RunId> = right.placements.iter().map(|placed| placed.run).collect();
+    let valid = checked_plan(&world);
+    let placed: Vec<RunId> = valid.placements.iter().map(|placed| placed.run).collect();
     assert_eq!(placed, small);
     // The same device of either node is what the first is to have.
-    let wrong = Plan {
+    let invalid = Plan {
         placements: vec![
             placement(small[0], 1, &[("node-1", &[0])]),
             placement(small[1], 1, &[("node-2", &[0])]),
         ],
         ..Plan::default()
     };
-    let taken = Violation::TakesKeptRoom {
-        claimant: owners[0],
+    let taken = Violation::TakesNominatedCapacity {
+        preemptor: owners[0],
     };
-    assert_eq!(judge(&world.state, &wrong, world.now_us), [taken]);
+    assert_eq!(check_plan(&world.state, &invalid, world.now_us), [taken]);
 }
 
 #[test]
-fn who_stops_for_one_that_starts_now_makes_way_for_the_next_below_a_ceiling() {
+fn quota_freed_by_started_preemptors_victim_goes_to_next_preemptor() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
     world.quota("nlp", 0, Some(6), None);
     world.submit_for("nlp", gpus(2));
     let low = [1, 2].map(|count| world.submit_for("nlp", priority(-1, gpus(count))));
     world.plan_and_place();
     world.now_us += MINUTE_US;
-    let claimants = [0, 1].map(|_| world.submit_for("nlp", gpus(2)));
+    let preemptors = [0, 1].map(|_| world.submit_for("nlp", gpus(2)));
     assert_eq!(world.plan_and_preempt(), low);
     world.end(low[1], 0, EndKind::Exited { code: 0 });
     // It would be within the limit now, and keep the second from it for as long as it runs.
     world.submit_for("nlp", priority(-1, gpus(1)));
-    let right = right_plan(&world);
-    let placed: Vec<RunId> = right.placements.iter().map(|placed| placed.run).collect();
-    assert_eq!(placed, claimants[..1]);
+    let valid = checked_plan(&world);
+    let placed: Vec<RunId> = valid.placements.iter().map(|placed| placed.run).collect();
+    assert_eq!(placed, preemptors[..1]);
 }
 
 #[test]
-fn a_victim_is_needed_where_one_before_may_come_to_hold_the_same_model() {
+fn victim_is_necessary_if_earlier_preemptor_may_use_same_model() {
     let mut world = World::with_nodes(&[
         ("node-1", "2xA100-80G"),
         ("node-2", "2xA100-80G"),
@@ -88,14 +88,14 @@ fn a_victim_is_needed_where_one_before_may_come_to_hold_the_same_model() {
     world.plan_and_place();
     world.now_us += MINUTE_US;
     // They take any model.
-    let claimants = [0, 1].map(|_| world.submit_for("nlp", gpus(2)));
-    let mut plan = right_plan(&world);
+    let preemptors = [0, 1].map(|_| world.submit_for("nlp", gpus(2)));
+    let mut plan = checked_plan(&world);
     let victims: Vec<RunId> = plan.preemptions.iter().map(|stopped| stopped.run).collect();
     assert_eq!(victims, low);
     for preemption in &mut plan.preemptions {
-        preemption.claimant = claimants[0];
+        preemption.claimant = preemptors[0];
     }
-    let found = judge(&world.state, &plan, world.now_us);
-    let is_needless = |found: &Violation| matches!(found, Violation::NeedlessVictim { .. });
+    let found = check_plan(&world.state, &plan, world.now_us);
+    let is_needless = |found: &Violation| matches!(found, Violation::UnnecessaryVictim { .. });
     assert!(found.iter().any(is_needless), "{found:#?}");
 }

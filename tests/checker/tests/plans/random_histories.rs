@@ -5,20 +5,20 @@
 //! platform-checker random_histories
 
 use coordinator_admission::NodeDescription;
-use coordinator_core::commands::{self, Command, Entry, MemberReport, ParentChange, QuotaChange};
-use coordinator_core::runs::{EndKind, MemberEnd};
+use coordinator_core::commands::{self, Command, Entry, ParentChange, QuotaChange, RankReport};
+use coordinator_core::runs::{EndKind, RankEnd};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::{describe, end, gpus, node_name, pool_name, share, submit, tenant_name};
 use coordinator_scheduler::{Planner, plan};
-use platform_checker::judge;
+use platform_checker::check_plan;
 use platform_spec::{
-    Epoch, FEATURE_LEVEL, Fault, LaunchOptions, MemberKey, MemberPhase, NodeName, Policy, PoolName,
-    PoolOrder, TenantName, WorkloadSpec,
+    Epoch, FEATURE_LEVEL, Fault, LaunchOptions, NodeName, Policy, PoolName, PoolOrder, RankKey,
+    RankPhase, TenantName, WorkloadSpec,
 };
 use proptest::prelude::*;
 
 /// Each node of a cluster is one of these; the last are a pool of their own.
-const KINDS: [(&str, &str); 6] = [
+const NODE_KINDS: [(&str, &str); 6] = [
     ("default", "8xA100-80G"),
     ("default", "4xA100-80G"),
     ("default", "2xA100-40G,2xT4-16G"),
@@ -27,25 +27,25 @@ const KINDS: [(&str, &str); 6] = [
     ("gold", "2xH100-80G,1xA100-80G"),
 ];
 /// Models of the default pool, as its nodes report them.
-const MODEL_LINES: [&str; 3] = ["A100-80G", "A100-40G", "T4-16G"];
+const QUOTA_MODELS: [&str; 3] = ["A100-80G", "A100-40G", "T4-16G"];
 const MODELS: [&str; 4] = ["A100", "A100-80G", "T4-16G", "H100-80G"];
 
 /// Guarantee, limit and what is lent, in halves of devices.
-type Line = (u8, Option<u8>, Option<u8>);
+type QuotaEntry = (u8, Option<u8>, Option<u8>);
 
 /// The tenant above (counted from the first; none: at the top), the weight, the lines in the two pools.
-type TenantStart = (Option<u8>, u8, Option<Line>, Option<Line>);
+type TenantSetup = (Option<u8>, u8, Option<QuotaEntry>, Option<QuotaEntry>);
 
 /// A cluster and its tenants, at the start.
 #[derive(Debug, Clone)]
-struct Setting {
+struct ClusterSetup {
     /// Kinds of nodes.
     nodes: Vec<u8>,
     /// Whether it is known in which racks they stand.
     racks: bool,
     /// Whether the pools take those first that have had the least.
     shares_time: bool,
-    tenants: Vec<TenantStart>,
+    tenants: Vec<TenantSetup>,
 }
 
 /// One step of a history. Numbers choose among what is there when the step is taken.
@@ -55,11 +55,11 @@ enum Step {
     Submit(Box<WorkloadSpec>, u8, u8),
     Plan,
     /// A member of a live run begins.
-    Begin(u8),
+    StartRank(u8),
     /// So many seconds pass.
-    Pass(u16),
+    AdvanceClock(u16),
     /// A member of a live run ends.
-    End(u8, bool),
+    EndRank(u8, bool),
     /// Every member that was told to stop has.
     StopAll,
     Cancel(u8),
@@ -70,16 +70,16 @@ enum Step {
     /// Which node, and which of its devices are at fault, by their bits.
     Fault(u8, u8),
     Register(u8),
-    Line(u8, bool, Option<Line>),
+    SetQuota(u8, bool, Option<QuotaEntry>),
     /// The same for one model of the default pool.
-    ModelLine(u8, u8, Option<Line>),
+    SetModelQuota(u8, u8, Option<QuotaEntry>),
     Parent(u8, Option<u8>),
     Cap(Option<u16>),
     /// What is kept of shared devices, MiB.
     Reserve(u16),
 }
 
-fn lines() -> impl Strategy<Value = Line> {
+fn quotas() -> impl Strategy<Value = QuotaEntry> {
     (
         0_u8..24,
         proptest::option::weighted(0.4, 0_u8..40),
@@ -88,7 +88,7 @@ fn lines() -> impl Strategy<Value = Line> {
 }
 
 /// There are fewer devices of one model than of all.
-fn model_lines() -> impl Strategy<Value = Line> {
+fn model_quotas() -> impl Strategy<Value = QuotaEntry> {
     (
         0_u8..12,
         proptest::option::weighted(0.4, 0_u8..20),
@@ -96,19 +96,19 @@ fn model_lines() -> impl Strategy<Value = Line> {
     )
 }
 
-fn settings() -> impl Strategy<Value = Setting> {
+fn setups() -> impl Strategy<Value = ClusterSetup> {
     let tenant = (
         proptest::option::weighted(0.6, any::<u8>()),
         1_u8..4,
-        proptest::option::weighted(0.6, lines()),
-        proptest::option::weighted(0.3, lines()),
+        proptest::option::weighted(0.6, quotas()),
+        proptest::option::weighted(0.3, quotas()),
     );
     (
-        proptest::collection::vec(0_u8..KINDS.len() as u8, 5..=40),
+        proptest::collection::vec(0_u8..NODE_KINDS.len() as u8, 5..=40),
         any::<(bool, bool)>(),
         proptest::collection::vec(tenant, 1..=12),
     )
-        .prop_map(|(nodes, (racks, shares_time), tenants)| Setting {
+        .prop_map(|(nodes, (racks, shares_time), tenants)| ClusterSetup {
             nodes,
             racks,
             shares_time,
@@ -194,11 +194,11 @@ fn steps() -> impl Strategy<Value = Step> {
         16 => (specs(), some(), 1_u8..7)
             .prop_map(|(spec, tenant, times)| Step::Submit(Box::new(spec), tenant, times)),
         12 => Just(Step::Plan),
-        4 => some().prop_map(Step::Begin),
-        1 => (0_u16..100).prop_map(Step::Pass),
+        4 => some().prop_map(Step::StartRank),
+        1 => (0_u16..100).prop_map(Step::AdvanceClock),
         // Long enough for runs to pass into later levels.
-        1 => (0_u16..5_000).prop_map(Step::Pass),
-        6 => (some(), any::<bool>()).prop_map(|(which, well)| Step::End(which, well)),
+        1 => (0_u16..5_000).prop_map(Step::AdvanceClock),
+        6 => (some(), any::<bool>()).prop_map(|(which, succeeds)| Step::EndRank(which, succeeds)),
         6 => Just(Step::StopAll),
         2 => some().prop_map(Step::Cancel),
         1 => some().prop_map(Step::Cordon),
@@ -207,10 +207,10 @@ fn steps() -> impl Strategy<Value = Step> {
         1 => some().prop_map(Step::Lose),
         1 => (some(), some()).prop_map(|(node, devices)| Step::Fault(node, devices)),
         2 => some().prop_map(Step::Register),
-        3 => (some(), prop::bool::weighted(0.7), proptest::option::weighted(0.8, lines()))
-            .prop_map(|(tenant, default, line)| Step::Line(tenant, default, line)),
-        2 => (some(), some(), proptest::option::weighted(0.8, model_lines()))
-            .prop_map(|(tenant, model, line)| Step::ModelLine(tenant, model, line)),
+        3 => (some(), prop::bool::weighted(0.7), proptest::option::weighted(0.8, quotas()))
+            .prop_map(|(tenant, default, entry)| Step::SetQuota(tenant, default, entry)),
+        2 => (some(), some(), proptest::option::weighted(0.8, model_quotas()))
+            .prop_map(|(tenant, model, entry)| Step::SetModelQuota(tenant, model, entry)),
         1 => (some(), proptest::option::of(some()))
             .prop_map(|(tenant, parent)| Step::Parent(tenant, parent)),
         1 => proptest::option::of(any::<u16>()).prop_map(Step::Cap),
@@ -229,9 +229,9 @@ struct History {
 }
 
 impl History {
-    fn new(setting: &Setting) -> Self {
-        let nodes = setting.nodes.iter().enumerate().map(|(position, kind)| {
-            let (pool, devices) = KINDS[usize::from(*kind)];
+    fn new(setup: &ClusterSetup) -> Self {
+        let nodes = setup.nodes.iter().enumerate().map(|(position, kind)| {
+            let (pool, devices) = NODE_KINDS[usize::from(*kind)];
             let name = format!("node-{position:02}");
             let mut description = describe(&name, pool, devices);
             // Some are wired in twos, some in fours, some are not known to be; in three racks or none.
@@ -240,7 +240,7 @@ impl History {
                     device.wiring.nvlink_island = Some(device.index / island);
                 }
             }
-            description.rack = setting.racks.then(|| format!("rack-{}", position / 2 % 3));
+            description.rack = setup.racks.then(|| format!("rack-{}", position / 2 % 3));
             (node_name(&name), description)
         });
         let mut history = Self {
@@ -249,7 +249,7 @@ impl History {
             now_us: 1_000_000,
             index: 0,
             nodes: nodes.collect(),
-            tenants: (0..setting.tenants.len())
+            tenants: (0..setup.tenants.len())
                 .map(|position| tenant_name(&format!("tenant-{position}")))
                 .collect(),
         };
@@ -259,7 +259,7 @@ impl History {
             history.apply(Command::SetPool(commands::SetPool {
                 pool: pool_name(pool),
                 description: None,
-                order: setting.shares_time.then_some(PoolOrder::LeastAttained),
+                order: setup.shares_time.then_some(PoolOrder::LeastAttained),
                 age_bound_ms: Some(4 * 3_600_000),
                 must_exist: None,
             }));
@@ -279,7 +279,7 @@ impl History {
                 description: Box::new(description),
             }));
         }
-        for (position, (parent, weight, ..)) in setting.tenants.iter().enumerate() {
+        for (position, (parent, weight, ..)) in setup.tenants.iter().enumerate() {
             let parent = parent.and_then(|parent| usize::from(parent).checked_rem(position));
             history.apply(Command::CreateTenant(commands::CreateTenant {
                 tenant: history.tenants[position].clone(),
@@ -287,10 +287,10 @@ impl History {
                 weight: Some(u32::from(*weight)),
             }));
         }
-        for (position, (_, _, default, gold)) in setting.tenants.iter().enumerate() {
-            for (pool, line) in [("default", default), ("gold", gold)] {
-                if line.is_some() {
-                    history.set_line(position, pool, None, *line);
+        for (position, (_, _, default, gold)) in setup.tenants.iter().enumerate() {
+            for (pool, entry) in [("default", default), ("gold", gold)] {
+                if entry.is_some() {
+                    history.set_quota(position, pool, None, *entry);
                 }
             }
         }
@@ -308,15 +308,21 @@ impl History {
         self.state.apply(self.index, &entry)
     }
 
-    fn set_line(&mut self, tenant: usize, pool: &str, model: Option<&str>, line: Option<Line>) {
+    fn set_quota(
+        &mut self,
+        tenant: usize,
+        pool: &str,
+        model: Option<&str>,
+        entry: Option<QuotaEntry>,
+    ) {
         let halves = |amount: u8| u64::from(amount) * 500;
         self.apply(Command::SetQuota(QuotaChange {
             tenant: self.tenants[tenant].clone(),
             pool: pool_name(pool),
             model: model.map(str::to_owned),
-            gpu_milli: line.map(|(quota, _, _)| halves(quota)),
-            limit_milli: line.and_then(|(_, limit, _)| limit.map(halves)),
-            lend_milli: line.and_then(|(_, _, lend)| lend.map(halves)),
+            gpu_milli: entry.map(|(quota, _, _)| halves(quota)),
+            limit_milli: entry.and_then(|(_, limit, _)| limit.map(halves)),
+            lend_milli: entry.and_then(|(_, _, lend)| lend.map(halves)),
         }));
     }
 
@@ -324,24 +330,28 @@ impl History {
     fn plan(&mut self) -> bool {
         let plan = plan(&self.state, self.now_us);
         assert_eq!(self.planner.plan(&self.state, self.now_us), plan);
-        let found = judge(&self.state, &plan, self.now_us);
-        assert!(found.is_empty(), "{found:?}\n{plan:?}\n{}", self.picture());
+        let found = check_plan(&self.state, &plan, self.now_us);
+        assert!(
+            found.is_empty(),
+            "{found:?}\n{plan:?}\n{}",
+            self.dump_state()
+        );
         let is_empty = plan.is_empty();
         let events = self.apply(Command::Place(commands::Place {
             placements: plan.placements,
         }));
-        let refused = |event: &&Event| !matches!(event, Event::RunPlaced { .. });
-        assert_eq!(events.iter().find(refused), None, "of a fresh plan");
+        let rejected = |event: &&Event| !matches!(event, Event::RunPlaced { .. });
+        assert_eq!(events.iter().find(rejected), None, "of a fresh plan");
         let events = self.apply(Command::Preempt(commands::Preempt {
             preemptions: plan.preemptions,
         }));
-        let refused = |event: &&Event| !matches!(event, Event::RunStopping { .. });
-        assert_eq!(events.iter().find(refused), None, "of a fresh plan");
+        let rejected = |event: &&Event| !matches!(event, Event::RunStopping { .. });
+        assert_eq!(events.iter().find(rejected), None, "of a fresh plan");
         !is_empty
     }
 
     /// The state in a page, for whoever reads what was found.
-    fn picture(&self) -> String {
+    fn dump_state(&self) -> String {
         let mut lines = vec![format!("at {}", self.now_us)];
         for (name, tenant) in self.state.tenants() {
             let above = tenant.parent.as_ref().map(TenantName::as_str);
@@ -396,16 +406,16 @@ impl History {
     }
 
     /// Members of live attempts, and whether those are told to stop.
-    fn members(&self) -> Vec<(MemberKey, Epoch, NodeName, bool)> {
+    fn active_ranks(&self) -> Vec<(RankKey, Epoch, NodeName, bool)> {
         self.state
             .active_runs()
             .filter_map(|run| Some((run.id, run.last_attempt()?)))
             .flat_map(|(run, attempt)| {
                 let ranks = (0_u32..).zip(&attempt.members);
                 ranks
-                    .filter(|(_, member)| member.phase != MemberPhase::Ended)
+                    .filter(|(_, member)| member.phase != RankPhase::Ended)
                     .map(move |(rank, member)| {
-                        let key = MemberKey {
+                        let key = RankKey {
                             run,
                             attempt: attempt.number,
                             member: rank,
@@ -417,19 +427,19 @@ impl History {
             .collect()
     }
 
-    fn end(&mut self, key: MemberKey, epoch: Epoch, node: NodeName, kind: EndKind) {
-        self.report(key, epoch, node, MemberPhase::Ended, Some(end(kind)));
+    fn end(&mut self, key: RankKey, epoch: Epoch, node: NodeName, kind: EndKind) {
+        self.report(key, epoch, node, RankPhase::Ended, Some(end(kind)));
     }
 
     fn report(
         &mut self,
-        key: MemberKey,
+        key: RankKey,
         epoch: Epoch,
         node: NodeName,
-        phase: MemberPhase,
-        end: Option<MemberEnd>,
+        phase: RankPhase,
+        end: Option<RankEnd>,
     ) {
-        let report = MemberReport {
+        let report = RankReport {
             key,
             epoch,
             phase,
@@ -446,7 +456,7 @@ impl History {
         }));
     }
 
-    fn take(&mut self, step: Step) {
+    fn apply_step(&mut self, step: Step) {
         let node = |which: u8| self.nodes[usize::from(which) % self.nodes.len()].clone();
         let tenant = |which: u8| usize::from(which) % self.tenants.len();
         let reason = || "a test".to_owned();
@@ -464,31 +474,31 @@ impl History {
                 self.plan();
                 return;
             }
-            Step::Pass(seconds) => {
+            Step::AdvanceClock(seconds) => {
                 self.now_us += u64::from(seconds) * 1_000_000;
                 Command::Tick
             }
-            Step::Begin(which) => {
-                let members = self.members();
-                let position = usize::from(which).checked_rem(members.len());
+            Step::StartRank(which) => {
+                let ranks = self.active_ranks();
+                let position = usize::from(which).checked_rem(ranks.len());
                 if let Some(position) = position {
-                    let (key, epoch, node, _) = members[position].clone();
-                    self.report(key, epoch, node, MemberPhase::Running, None);
+                    let (key, epoch, node, _) = ranks[position].clone();
+                    self.report(key, epoch, node, RankPhase::Running, None);
                 }
                 return;
             }
-            Step::End(which, well) => {
-                let members = self.members();
-                let position = usize::from(which).checked_rem(members.len());
+            Step::EndRank(which, succeeds) => {
+                let ranks = self.active_ranks();
+                let position = usize::from(which).checked_rem(ranks.len());
                 if let Some(position) = position {
-                    let (key, epoch, node, _) = members[position].clone();
-                    let code = i32::from(!well);
+                    let (key, epoch, node, _) = ranks[position].clone();
+                    let code = i32::from(!succeeds);
                     self.end(key, epoch, node, EndKind::Exited { code });
                 }
                 return;
             }
             Step::StopAll => {
-                for (key, epoch, node, stopping) in self.members() {
+                for (key, epoch, node, stopping) in self.active_ranks() {
                     if stopping {
                         self.end(key, epoch, node, EndKind::Stopped);
                     }
@@ -528,9 +538,9 @@ impl History {
             }),
             Step::Fault(which, devices) => {
                 let (node, description) = node(which);
-                let at_fault = description.devices.iter().zip(0_u32..8);
-                let at_fault = at_fault.filter(|(_, bit)| devices >> bit & 1 == 1);
-                let faults = at_fault.map(|(device, bit)| Fault {
+                let faulty = description.devices.iter().zip(0_u32..8);
+                let faulty = faulty.filter(|(_, bit)| devices >> bit & 1 == 1);
+                let faults = faulty.map(|(device, bit)| Fault {
                     device: Some(device.id.clone()),
                     // Some go when nobody tells of them any more.
                     name: if bit < 2 { "xid-79" } else { "off-platform" }.to_owned(),
@@ -544,14 +554,14 @@ impl History {
             Step::Register(which) => Command::RegisterNode(commands::RegisterNode {
                 description: Box::new(node(which).1),
             }),
-            Step::Line(which, default, line) => {
+            Step::SetQuota(which, default, entry) => {
                 let tenant = tenant(which);
                 let pool = if default { "default" } else { "gold" };
-                return self.set_line(tenant, pool, None, line);
+                return self.set_quota(tenant, pool, None, entry);
             }
-            Step::ModelLine(which, model, line) => {
-                let model = MODEL_LINES[usize::from(model) % MODEL_LINES.len()];
-                return self.set_line(tenant(which), "default", Some(model), line);
+            Step::SetModelQuota(which, model, entry) => {
+                let model = QUOTA_MODELS[usize::from(model) % QUOTA_MODELS.len()];
+                return self.set_quota(tenant(which), "default", Some(model), entry);
             }
             Step::Parent(which, parent) => Command::SetTenant(commands::SetTenant {
                 tenant: self.tenants[tenant(which)].clone(),
@@ -590,21 +600,21 @@ proptest! {
     })]
 
     #[test]
-    fn every_plan_of_any_history_is_right(
-        setting in settings(),
+    fn all_plans_in_random_histories_are_valid(
+        setup in setups(),
         steps in proptest::collection::vec((steps(), 0_u64..20_000), 20..160),
     ) {
-        let mut history = History::new(&setting);
+        let mut history = History::new(&setup);
         for (step, elapsed_us) in steps {
             history.now_us += elapsed_us;
-            history.take(step);
+            history.apply_step(step);
         }
         // The state has heard of the moment, as it has from a leader where nothing else happens.
         history.apply(Command::Tick);
         // Planned again and again at the same moment, it comes to rest, and stays there.
-        let most_plans = 2 * history.state.live().len() + 2;
-        let rests = (0..most_plans).any(|_| !history.plan());
-        prop_assert!(rests, "after {} plans at one moment", most_plans);
+        let max_plans = 2 * history.state.live().len() + 2;
+        let converged = (0..max_plans).any(|_| !history.plan());
+        prop_assert!(converged, "after {} plans at one moment", max_plans);
         prop_assert!(!history.plan());
         prop_assert_eq!(history.state.violations(), vec![]);
     }

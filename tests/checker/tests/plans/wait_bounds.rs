@@ -5,8 +5,8 @@ use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{EndKind, Run};
 use coordinator_fixtures::*;
 use coordinator_scheduler::plan;
-use platform_checker::judge;
-use platform_spec::{MemberPhase, RunId, WorkloadSpec};
+use platform_checker::check_plan;
+use platform_spec::{RankPhase, RunId, WorkloadSpec};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -14,32 +14,32 @@ const SECOND_US: u64 = 1_000_000;
 /// How long an attempt takes to stop after it was told to: what the agents grant.
 const GRACE_US: u64 = 30 * SECOND_US;
 /// A world in which every run works for a known time, and stops a grace after it is told to.
-struct Played {
+struct Simulation {
     world: World,
     /// How long each run works.
-    lengths_us: BTreeMap<RunId, u64>,
+    durations_us: BTreeMap<RunId, u64>,
     /// When who was told to stop will have stopped.
     stops_us: BTreeMap<RunId, u64>,
 }
 
-impl Played {
+impl Simulation {
     fn new(nodes: &[(&str, &str)]) -> Self {
         Self {
             world: World::with_nodes(nodes),
-            lengths_us: BTreeMap::new(),
+            durations_us: BTreeMap::new(),
             stops_us: BTreeMap::new(),
         }
     }
 
-    fn submit(&mut self, tenant: &str, spec: WorkloadSpec, length_us: u64) -> RunId {
+    fn submit(&mut self, tenant: &str, spec: WorkloadSpec, duration_us: u64) -> RunId {
         let run = self.world.submit_for(tenant, spec);
-        self.lengths_us.insert(run, length_us);
+        self.durations_us.insert(run, duration_us);
         run
     }
 
     fn end_of(&self, run: &Run) -> u64 {
         let placed_us = run.last_attempt().map_or(0, |attempt| attempt.placed_us);
-        let works_until_us = placed_us + self.lengths_us[&run.id];
+        let works_until_us = placed_us + self.durations_us[&run.id];
         self.stops_us
             .get(&run.id)
             .map_or(works_until_us, |stops_us| works_until_us.min(*stops_us))
@@ -48,29 +48,29 @@ impl Played {
     /// Plans until a plan proposes nothing, and ends whoever ends now; `None`: nothing more happens.
     fn next_us(&mut self) -> Option<u64> {
         loop {
-            let over: Vec<RunId> = self
+            let due: Vec<RunId> = self
                 .world
                 .state
                 .active_runs()
                 .filter(|run| self.end_of(run) <= self.world.now_us)
                 .map(|run| run.id)
                 .collect();
-            for run in over {
+            for run in due {
                 let stopped = self.stops_us.remove(&run).is_some();
                 let kind = if stopped {
                     EndKind::Stopped
                 } else {
                     EndKind::Exited { code: 0 }
                 };
-                for member in 0..self.world.attempt(run).members.len() as u32 {
-                    self.world.end(run, member, kind.clone());
+                for rank in 0..self.world.attempt(run).members.len() as u32 {
+                    self.world.end(run, rank, kind.clone());
                 }
             }
             let plan = plan(&self.world.state, self.world.now_us);
-            assert_eq!(judge(&self.world.state, &plan, self.world.now_us), []);
+            assert_eq!(check_plan(&self.world.state, &plan, self.world.now_us), []);
             if plan.is_empty() {
                 let ends = self.world.state.active_runs().map(|run| self.end_of(run));
-                return ends.chain(plan.again_at_us).min();
+                return ends.chain(plan.replan_at_us).min();
             }
             for preemption in &plan.preemptions {
                 self.stops_us
@@ -81,8 +81,8 @@ impl Played {
                 placements: plan.placements,
             }));
             for run in placed {
-                for member in 0..self.world.attempt(run).members.len() as u32 {
-                    self.world.report(run, member, MemberPhase::Running);
+                for rank in 0..self.world.attempt(run).members.len() as u32 {
+                    self.world.report(run, rank, RankPhase::Running);
                 }
             }
             self.world.apply(Command::Preempt(commands::Preempt {
@@ -92,7 +92,7 @@ impl Played {
     }
 
     /// Plays what happens until then.
-    fn play_until(&mut self, until_us: u64) {
+    fn run_until(&mut self, until_us: u64) {
         while let Some(next_us) = self.next_us().filter(|next_us| *next_us < until_us) {
             self.world.now_us = next_us;
         }
@@ -132,84 +132,84 @@ proptest! {
     })]
 
     #[test]
-    fn all_that_an_owner_asks_within_its_quota_starts_within_a_minute_and_a_grace(
+    fn runs_within_quota_start_within_one_minute_plus_grace(
         borrowers in proptest::collection::vec((1_u32..9, 60_u64..2_000), 30..90),
         owned in proptest::collection::vec(prop_oneof![3 => Just((1, 1)), 1 => Just((1, 2)), 1 => Just((8, 1)), 1 => Just((4, 2))], 1..6),
         lead_s in 0_u64..120,
     ) {
-        let mut played = Played::new(&[
+        let mut sim = Simulation::new(&[
             ("node-1", "8xA100-80G"),
             ("node-2", "8xA100-80G"),
             ("node-3", "8xA100-80G"),
             ("node-4", "8xA100-80G"),
         ]);
         // What the owner asks for fits its quota, and on as many nodes as there are.
-        let asked: u32 = owned.iter().map(|(gpus, nodes)| gpus * nodes).sum();
+        let requested: u32 = owned.iter().map(|(gpus, nodes)| gpus * nodes).sum();
         let whole_nodes: u32 = owned.iter().map(|(gpus, nodes)| gpus.div_ceil(8) * nodes).sum();
         prop_assume!(whole_nodes <= 4);
-        played.world.quota("owner", u64::from(asked), None, None);
+        sim.world.quota("owner", u64::from(requested), None, None);
         for (count, length_s) in borrowers {
-            played.submit("guests", gpus(count), length_s * SECOND_US);
+            sim.submit("guests", gpus(count), length_s * SECOND_US);
         }
-        played.next_us();
-        played.world.now_us += lead_s * SECOND_US;
-        let asked_us = played.world.now_us;
+        sim.next_us();
+        sim.world.now_us += lead_s * SECOND_US;
+        let submitted_us = sim.world.now_us;
         let runs: Vec<RunId> = owned
             .into_iter()
             .map(|(count, nodes)| {
                 let spec = WorkloadSpec { nodes, ..gpus(count) };
-                played.submit("owner", spec, 86_400 * SECOND_US)
+                sim.submit("owner", spec, 86_400 * SECOND_US)
             })
             .collect();
-        let placed_us = played.all_placed_us(&runs);
+        let placed_us = sim.all_placed_us(&runs);
         // The first has devices kept for it; beside those kept for its equals behind, a run may still
         // start that is left alone for its own first while.
         let bound_us = 60 * SECOND_US + GRACE_US;
         prop_assert!(
-            placed_us - asked_us <= bound_us,
+            placed_us - submitted_us <= bound_us,
             "{} s after it asked, and {} s are promised",
-            (placed_us - asked_us) / SECOND_US,
+            (placed_us - submitted_us) / SECOND_US,
             bound_us / SECOND_US
         );
     }
 
     #[test]
-    fn what_an_owner_is_owed_comes_within_a_minimum_run_and_a_grace_however_short_borrowers_are(
+    fn short_borrowers_cannot_starve_quota_owner(
         borrowers in proptest::collection::vec((1_u32..4, 3_u64..60), 60..120),
-        asked in prop_oneof![Just((4_u32, 1_u32)), Just((4, 2)), Just((3, 1)), Just((2, 3))],
+        requested in prop_oneof![Just((4_u32, 1_u32)), Just((4, 2)), Just((3, 1)), Just((2, 3))],
         lead_s in 0_u64..60,
     ) {
-        let mut played = Played::new(&[
+        let mut sim = Simulation::new(&[
             ("node-1", "4xA100-80G"),
             ("node-2", "4xA100-80G"),
             ("node-3", "4xA100-80G"),
         ]);
-        let (count, nodes) = asked;
-        played.world.quota("owner", u64::from(count * nodes), None, None);
+        let (count, nodes) = requested;
+        sim.world.quota("owner", u64::from(count * nodes), None, None);
         for (count, length_s) in borrowers {
-            played.submit("guests", gpus(count), length_s * SECOND_US);
+            sim.submit("guests", gpus(count), length_s * SECOND_US);
         }
-        played.play_until(played.world.now_us + lead_s * SECOND_US);
-        let asked_us = played.world.now_us;
+        sim.run_until(sim.world.now_us + lead_s * SECOND_US);
+        let submitted_us = sim.world.now_us;
         let spec = WorkloadSpec { nodes, ..gpus(count) };
-        let run = played.submit("owner", spec, 86_400 * SECOND_US);
-        let placed_us = played.all_placed_us(&[run]);
-        let bound_us = played.world.state.policy().minimum_run_ms * 1000 + GRACE_US;
+        let run = sim.submit("owner", spec, 86_400 * SECOND_US);
+        let placed_us = sim.all_placed_us(&[run]);
+        let bound_us = sim.world.state.policy().minimum_run_ms * 1000 + GRACE_US;
         prop_assert!(
-            placed_us - asked_us <= bound_us,
+            placed_us - submitted_us <= bound_us,
             "{} s after it asked, and {} s are promised",
-            (placed_us - asked_us) / SECOND_US,
+            (placed_us - submitted_us) / SECOND_US,
             bound_us / SECOND_US
         );
     }
 
     #[test]
-    fn a_large_gang_starts_by_the_longest_limit_of_those_that_pass_it(
+    fn large_gang_wait_is_bounded_by_backfill_time_limit(
         small in proptest::collection::vec((1_u32..5, 60_u64..600), 60..140),
         nodes in 2_u32..4,
     ) {
-        const LONGEST_US: u64 = 600 * SECOND_US;
-        let mut played = Played::new(&[
+        const MAX_DURATION_US: u64 = 600 * SECOND_US;
+        let mut sim = Simulation::new(&[
             ("node-1", "8xA100-80G"),
             ("node-2", "8xA100-80G"),
             ("node-3", "8xA100-80G"),
@@ -217,33 +217,33 @@ proptest! {
         ]);
         let mut small = small.into_iter();
         for (count, length_s) in small.by_ref().take(40) {
-            played.submit("many", with_limit(LONGEST_US, gpus(count)), length_s * SECOND_US);
+            sim.submit("many", with_limit(MAX_DURATION_US, gpus(count)), length_s * SECOND_US);
         }
-        played.next_us();
-        let gang = played.submit(
+        sim.next_us();
+        let gang = sim.submit(
             "one",
-            with_limit(LONGEST_US, WorkloadSpec { nodes, ..gpus(8) }),
-            LONGEST_US,
+            with_limit(MAX_DURATION_US, WorkloadSpec { nodes, ..gpus(8) }),
+            MAX_DURATION_US,
         );
-        let asked_us = played.world.now_us;
+        let submitted_us = sim.world.now_us;
         for (count, length_s) in small {
-            played.submit("many", with_limit(LONGEST_US, gpus(count)), length_s * SECOND_US);
+            sim.submit("many", with_limit(MAX_DURATION_US, gpus(count)), length_s * SECOND_US);
         }
-        let placed_us = played.all_placed_us(&[gang]);
+        let placed_us = sim.all_placed_us(&[gang]);
         // Devices are kept after a while; who is there by then ends by its limit, a minute to start
         // and a minute to stop taken into account.
-        let while_us = played.world.state.policy().reservation_after_ms * 1000;
-        let bound_us = while_us + LONGEST_US + 120 * SECOND_US;
+        let reservation_delay_us = sim.world.state.policy().reservation_after_ms * 1000;
+        let bound_us = reservation_delay_us + MAX_DURATION_US + 120 * SECOND_US;
         prop_assert!(
-            placed_us - asked_us <= bound_us,
+            placed_us - submitted_us <= bound_us,
             "{} s after it asked, and {} s are the bound",
-            (placed_us - asked_us) / SECOND_US,
+            (placed_us - submitted_us) / SECOND_US,
             bound_us / SECOND_US
         );
     }
 
     #[test]
-    fn equal_tenants_hold_equal_shares_but_for_one_run(
+    fn equal_tenants_shares_differ_by_at_most_one_run(
         sizes in proptest::collection::vec((1_u32..9, any::<bool>()), 0..60),
         early in 0_usize..60,
     ) {
@@ -266,7 +266,7 @@ proptest! {
             }
         }
         let plan = plan(&world.state, world.now_us);
-        prop_assert_eq!(judge(&world.state, &plan, world.now_us), []);
+        prop_assert_eq!(check_plan(&world.state, &plan, world.now_us), []);
         let placed: Vec<RunId> = plan.placements.iter().map(|placed| placed.run).collect();
         let largest = placed.iter().map(|run| world.run(*run).spec.gpu_milli()).max().unwrap_or(0);
         world.apply(Command::Place(commands::Place { placements: plan.placements }));

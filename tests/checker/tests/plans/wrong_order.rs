@@ -3,8 +3,8 @@
 
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, plan};
-use platform_checker::{Violation, judge};
-use platform_spec::{MemberPhase, RunId, WorkloadSpec};
+use platform_checker::{Violation, check_plan};
+use platform_spec::{RankPhase, RunId, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
 
@@ -13,19 +13,19 @@ type Case = (&'static str, fn(&mut Plan), fn(&Violation) -> bool);
 
 /// The planner's own plan is right, and each way of spoiling it is found.
 fn check(world: &World, table: &[Case]) {
-    let right = plan(&world.state, world.now_us);
-    let found = judge(&world.state, &right, world.now_us);
-    assert_eq!(found, [], "the right plan: {right:#?}");
-    for (what, spoil, is_expected) in table {
-        let mut wrong = right.clone();
-        spoil(&mut wrong);
-        let found = judge(&world.state, &wrong, world.now_us);
-        assert!(found.iter().any(is_expected), "{what}: {found:#?}");
+    let valid = plan(&world.state, world.now_us);
+    let found = check_plan(&world.state, &valid, world.now_us);
+    assert_eq!(found, [], "the right plan: {valid:#?}");
+    for (case, mutate, is_expected) in table {
+        let mut invalid = valid.clone();
+        mutate(&mut invalid);
+        let found = check_plan(&world.state, &invalid, world.now_us);
+        assert!(found.iter().any(is_expected), "{case}: {found:#?}");
     }
 }
 
 /// A node of eight devices in two islands of four.
-fn join_wired(world: &mut World, name: &str) {
+fn join_with_islands(world: &mut World, name: &str) {
     let mut description = describe(name, "default", "8xA100-80G");
     for device in &mut description.devices {
         device.wiring.nvlink_island = Some(device.index / 4);
@@ -56,10 +56,10 @@ fn limited(minutes: u64, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn a_member_that_lies_over_two_islands_though_one_has_room_is_found() {
+fn detects_rank_needlessly_split_across_islands() {
     let mut world = World::new();
-    join_wired(&mut world, "node-1");
-    join_wired(&mut world, "node-2");
+    join_with_islands(&mut world, "node-1");
+    join_with_islands(&mut world, "node-2");
     for device in [0, 1, 4, 5, 6] {
         let run = world.submit(gpus(1));
         world.place_on(run, &[("node-1", &[device])]);
@@ -73,16 +73,16 @@ fn a_member_that_lies_over_two_islands_though_one_has_room_is_found() {
                 "the other node has a whole island",
                 |plan| plan.placements = vec![placement(RunId(6), 1, &[("node-1", &[2, 3, 7])])],
                 |found| {
-                    matches!(found, Violation::SplitOverIslands { whole_on, .. }
-                        if whole_on.as_str() == "node-2")
+                    matches!(found, Violation::SplitOverIslands { fits_on, .. }
+                        if fits_on.as_str() == "node-2")
                 },
             ),
             (
                 "so has its own node",
                 |plan| plan.placements = vec![placement(RunId(6), 1, &[("node-2", &[2, 3, 4])])],
                 |found| {
-                    matches!(found, Violation::SplitOverIslands { node, whole_on, .. }
-                        if node == whole_on)
+                    matches!(found, Violation::SplitOverIslands { node, fits_on, .. }
+                        if node == fits_on)
                 },
             ),
         ],
@@ -90,14 +90,14 @@ fn a_member_that_lies_over_two_islands_though_one_has_room_is_found() {
 }
 
 #[test]
-fn a_gang_in_more_racks_than_hold_it_or_not_spread_where_it_asks_for_that_is_found() {
+fn detects_gang_with_wrong_rack_count() {
     check(
         &in_racks(false),
         &[(
             "two racks",
             |plan| {
-                let members: [(&str, &[u32]); 2] = [("node-1", &[0, 1]), ("node-3", &[0, 1])];
-                plan.placements = vec![placement(RunId(1), 1, &members)];
+                let ranks: [(&str, &[u32]); 2] = [("node-1", &[0, 1]), ("node-3", &[0, 1])];
+                plan.placements = vec![placement(RunId(1), 1, &ranks)];
             },
             |found| {
                 matches!(
@@ -116,8 +116,8 @@ fn a_gang_in_more_racks_than_hold_it_or_not_spread_where_it_asks_for_that_is_fou
         &[(
             "one rack",
             |plan| {
-                let members: [(&str, &[u32]); 2] = [("node-1", &[0, 1]), ("node-2", &[0, 1])];
-                plan.placements = vec![placement(RunId(1), 1, &members)];
+                let ranks: [(&str, &[u32]); 2] = [("node-1", &[0, 1]), ("node-2", &[0, 1])];
+                plan.placements = vec![placement(RunId(1), 1, &ranks)];
             },
             |found| {
                 matches!(
@@ -134,7 +134,7 @@ fn a_gang_in_more_racks_than_hold_it_or_not_spread_where_it_asks_for_that_is_fou
 }
 
 #[test]
-fn a_run_that_passes_one_of_its_tenant_that_stands_before_it_is_found() {
+fn detects_queue_order_violation_within_tenant() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let runs = [world.submit(gpus(1)), world.submit(gpus(2))];
     assert_eq!(runs, [RunId(1), RunId(2)]);
@@ -146,7 +146,7 @@ fn a_run_that_passes_one_of_its_tenant_that_stands_before_it_is_found() {
             |found| {
                 matches!(
                     found,
-                    Violation::PassedOver {
+                    Violation::Overtaken {
                         run: RunId(1),
                         by: RunId(2)
                     }
@@ -157,12 +157,12 @@ fn a_run_that_passes_one_of_its_tenant_that_stands_before_it_is_found() {
 }
 
 #[test]
-fn a_promise_that_cannot_be_kept_or_is_broken_by_a_guest_is_found() {
+fn detects_infeasible_or_delayed_reservation() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     for (node, minutes) in [("node-1", 60), ("node-2", 30)] {
         let run = world.submit(limited(minutes, gpus(1)));
         world.place_on(run, &[(node, &[0])]);
-        world.report(run, 0, MemberPhase::Running);
+        world.report(run, 0, RankPhase::Running);
     }
     world.submit(WorkloadSpec {
         nodes: 2,
@@ -181,19 +181,19 @@ fn a_promise_that_cannot_be_kept_or_is_broken_by_a_guest_is_found() {
                     *start_us = start_us.map(|start_us| start_us - 1);
                 },
                 |found| {
-                    matches!(found, Violation::PromiseNotKept { run: RunId(3), node, .. }
+                    matches!(found, Violation::InfeasibleReservation { run: RunId(3), node, .. }
                         if node.as_str() == "node-1")
                 },
             ),
             (
                 "for half of the gang",
-                |plan| drop(plan.reservations[0].members.pop()),
+                |plan| drop(plan.reservations[0].ranks.pop()),
                 |found| matches!(found, Violation::IncompleteGang { run: RunId(3), .. }),
             ),
             (
                 "for a run that is over",
                 |plan| plan.reservations[0].run = RunId(1),
-                |found| matches!(found, Violation::NotWaiting { run: RunId(1) }),
+                |found| matches!(found, Violation::NotQueued { run: RunId(1) }),
             ),
             (
                 "a guest who stays",
@@ -201,7 +201,7 @@ fn a_promise_that_cannot_be_kept_or_is_broken_by_a_guest_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::DelaysReserved {
+                        Violation::DelaysReservation {
                             run: RunId(3),
                             by: RunId(4),
                             end_us: None,

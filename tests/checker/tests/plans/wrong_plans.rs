@@ -6,7 +6,7 @@ use coordinator_core::placement::{Placement, Preemption};
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use coordinator_scheduler::{Plan, plan};
-use platform_checker::{Violation, judge};
+use platform_checker::{Violation, check_plan};
 use platform_spec::{RunId, TenantName, WorkloadSpec};
 
 const MINUTE_US: u64 = 60_000_000;
@@ -18,18 +18,18 @@ type Case = (
     fn(&Violation) -> bool,
 );
 
-fn check(before: fn() -> (World, Plan), table: &[Case]) {
-    let (world, right) = before();
+fn check(setup: fn() -> (World, Plan), table: &[Case]) {
+    let (world, valid) = setup();
     assert_eq!(
-        judge(&world.state, &right, world.now_us),
+        check_plan(&world.state, &valid, world.now_us),
         [],
         "the right plan"
     );
-    for (what, spoil, is_expected) in table {
-        let (mut world, mut wrong) = before();
-        spoil(&mut world, &mut wrong);
-        let found = judge(&world.state, &wrong, world.now_us);
-        assert!(found.iter().any(is_expected), "{what}: {found:#?}");
+    for (case, mutate, is_expected) in table {
+        let (mut world, mut invalid) = setup();
+        mutate(&mut world, &mut invalid);
+        let found = check_plan(&world.state, &invalid, world.now_us);
+        assert!(found.iter().any(is_expected), "{case}: {found:#?}");
     }
 }
 
@@ -67,21 +67,21 @@ fn two_waiting() -> (World, Plan) {
 }
 
 #[test]
-fn a_placement_that_does_not_fit_is_found() {
+fn detects_placements_that_do_not_fit() {
     check(
         two_waiting,
         &[
             (
                 "a run that is not there",
                 |_, plan| plan.placements[0].run = RunId(99),
-                |found| matches!(found, Violation::NotWaiting { run: RunId(99) }),
+                |found| matches!(found, Violation::NotQueued { run: RunId(99) }),
             ),
             (
                 "a run that runs already",
                 |world, plan| {
                     assert_eq!(world.try_place(plan.placements[1].clone()), Ok(()));
                 },
-                |found| matches!(found, Violation::NotWaiting { .. }),
+                |found| matches!(found, Violation::NotQueued { .. }),
             ),
             (
                 "twice",
@@ -110,7 +110,7 @@ fn a_placement_that_does_not_fit_is_found() {
                         found,
                         Violation::IncompleteGang {
                             planned: 1,
-                            asked: 2,
+                            requested: 2,
                             ..
                         }
                     )
@@ -127,7 +127,7 @@ fn a_placement_that_does_not_fit_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::DeviceOverfull {
+                        Violation::DeviceOvercommitted {
                             share_milli: 2000,
                             ..
                         }
@@ -142,7 +142,7 @@ fn a_placement_that_does_not_fit_is_found() {
                         found,
                         Violation::WrongDevices {
                             found: 1,
-                            asked: 2,
+                            requested: 2,
                             ..
                         }
                     )
@@ -192,7 +192,7 @@ fn a_placement_that_does_not_fit_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::DeviceOverfull {
+                        Violation::DeviceOvercommitted {
                             share_milli: 1000,
                             memory_mib: 24_576,
                             ..
@@ -213,9 +213,9 @@ fn a_placement_that_does_not_fit_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::DeviceOverfull {
+                        Violation::DeviceOvercommitted {
                             memory_mib: 15_360,
-                            to_share_mib: 14_848,
+                            allocatable_mib: 14_848,
                             ..
                         }
                     )
@@ -231,7 +231,7 @@ fn a_placement_that_does_not_fit_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::NodeOverfull {
+                        Violation::NodeOvercommitted {
                             cpu_milli: 40_000,
                             ..
                         }
@@ -250,7 +250,7 @@ fn a_placement_that_does_not_fit_is_found() {
                     matches!(
                         found,
                         Violation::WrongNode {
-                            why: "it is not ready",
+                            reason: "it is not ready",
                             ..
                         }
                     )
@@ -259,15 +259,15 @@ fn a_placement_that_does_not_fit_is_found() {
             (
                 "another pool",
                 |_, plan| {
-                    let member = &mut plan.placements[0].members[0];
-                    member.node = node_name("gold-1");
-                    member.devices = vec![device("gold-1", 0), device("gold-1", 1)];
+                    let rank = &mut plan.placements[0].members[0];
+                    rank.node = node_name("gold-1");
+                    rank.devices = vec![device("gold-1", 0), device("gold-1", 1)];
                 },
                 |found| {
                     matches!(
                         found,
                         Violation::WrongNode {
-                            why: "it is in another pool",
+                            reason: "it is in another pool",
                             ..
                         }
                     )
@@ -284,7 +284,7 @@ fn a_placement_that_does_not_fit_is_found() {
                     matches!(
                         found,
                         Violation::WrongNode {
-                            why: "it does not offer the runtime",
+                            reason: "it does not offer the runtime",
                             ..
                         }
                     )
@@ -297,7 +297,7 @@ fn a_placement_that_does_not_fit_is_found() {
                     matches!(
                         found,
                         Violation::WrongNode {
-                            why: "it does not exist",
+                            reason: "it does not exist",
                             ..
                         }
                     )
@@ -309,9 +309,9 @@ fn a_placement_that_does_not_fit_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::IdleWhileItFits {
+                        Violation::MissedPlacement {
                             fitting: 1,
-                            members: 1,
+                            ranks: 1,
                             ..
                         }
                     )
@@ -322,7 +322,7 @@ fn a_placement_that_does_not_fit_is_found() {
 }
 
 #[test]
-fn a_cap_binds_what_a_run_is_given_and_so_what_fits_beside_it() {
+fn memory_cap_limits_allocation_on_shared_device() {
     let mut world = World::with_nodes(&[("node-1", "T4-16G")]);
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib = [("be*", 10_000), ("bert*", 6_000)]
@@ -337,18 +337,18 @@ fn a_cap_binds_what_a_run_is_given_and_so_what_fits_beside_it() {
     let on = |run| placement(run, 1, &[("node-1", &[0])]);
     let plan = planned(vec![on(runs[0]), on(runs[1])]);
     // 6,000 MiB and the half of 16 GiB: 14,192 of 16,384.
-    assert_eq!(judge(&world.state, &plan, world.now_us), []);
+    assert_eq!(check_plan(&world.state, &plan, world.now_us), []);
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib.insert("bert*".to_owned(), 9_000);
     });
     // The run was admitted under the old cap, and keeps what it asked then.
-    assert_eq!(judge(&world.state, &plan, world.now_us), []);
+    assert_eq!(check_plan(&world.state, &plan, world.now_us), []);
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib.insert("bert-base".to_owned(), 1);
     });
     let halves = planned(vec![on(runs[0]), on(runs[1])]);
     assert_eq!(
-        judge(&world.state, &halves, world.now_us),
+        check_plan(&world.state, &halves, world.now_us),
         [],
         "its own line binds now"
     );
@@ -359,16 +359,16 @@ fn quotas() -> (World, Plan) {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 2, Some(3), Some(1));
     let own = world.submit_for("nlp", gpus(2));
-    let guest = world.submit_for("guests", gpus(1));
+    let borrower = world.submit_for("guests", gpus(1));
     let plan = planned(vec![
         placement(own, 1, &[("node-1", &[0, 1])]),
-        placement(guest, 1, &[("node-1", &[2])]),
+        placement(borrower, 1, &[("node-1", &[2])]),
     ]);
     (world, plan)
 }
 
 #[test]
-fn a_placement_that_does_not_stand_is_found() {
+fn detects_placements_that_violate_quotas() {
     check(
         quotas,
         &[
@@ -383,7 +383,7 @@ fn a_placement_that_does_not_stand_is_found() {
                         found,
                         Violation::OverLimit {
                             used_milli: 2000,
-                            asked_milli: 2000,
+                            requested_milli: 2000,
                             limit_milli: 3000,
                             ..
                         }
@@ -407,19 +407,19 @@ fn a_placement_that_does_not_stand_is_found() {
             (
                 "what could not be given back",
                 |world, plan| {
-                    let fixed = world.submit_for(
+                    let non_preemptible = world.submit_for(
                         "nlp",
                         WorkloadSpec {
                             preemptible: false,
                             ..gpus(1)
                         },
                     );
-                    plan.placements[1] = placement(fixed, 1, &[("node-1", &[2])]);
+                    plan.placements[1] = placement(non_preemptible, 1, &[("node-1", &[2])]);
                 },
                 |found| {
                     matches!(
                         found,
-                        Violation::BorrowsForGood {
+                        Violation::NonPreemptibleBorrows {
                             borrowed_milli: 1000,
                             ..
                         }
@@ -435,9 +435,9 @@ fn a_placement_that_does_not_stand_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::NotLent {
+                        Violation::OverLendingLimit {
                             idle_milli: 4000,
-                            kept_milli: 1000,
+                            unlendable_milli: 1000,
                             ..
                         }
                     )
@@ -452,9 +452,9 @@ fn a_placement_that_does_not_stand_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::BorrowedBefore {
+                        Violation::BorrowerPlacedFirst {
                             fitting: 1,
-                            members: 1,
+                            ranks: 1,
                             ..
                         }
                     )
@@ -472,7 +472,7 @@ fn a_placement_that_does_not_stand_is_found() {
                     );
                     plan.placements.truncate(2);
                 },
-                |found| matches!(found, Violation::PassedOver { .. }),
+                |found| matches!(found, Violation::Overtaken { .. }),
             ),
         ],
     );
@@ -482,31 +482,31 @@ fn a_placement_that_does_not_stand_is_found() {
 fn reclaimed() -> (World, Plan) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
-    let guests = [
+    let borrowers = [
         world.submit_for("guests", gpus(2)),
         world.submit_for("guests", gpus(2)),
     ];
-    world.place_on(guests[0], &[("node-1", &[0, 1])]);
-    world.place_on(guests[1], &[("node-2", &[0, 1])]);
+    world.place_on(borrowers[0], &[("node-1", &[0, 1])]);
+    world.place_on(borrowers[1], &[("node-2", &[0, 1])]);
     world.now_us += MINUTE_US;
     let owner = world.submit_for("nlp", gpus(1));
     let plan = Plan {
-        preemptions: vec![preemption(guests[0], owner)],
+        preemptions: vec![preemption(borrowers[0], owner)],
         ..Plan::default()
     };
     (world, plan)
 }
 
-fn preemption(run: RunId, claimant: RunId) -> Preemption {
+fn preemption(run: RunId, preemptor: RunId) -> Preemption {
     Preemption {
         run,
         attempt: 1,
-        claimant,
+        claimant: preemptor,
         moves_to: None,
     }
 }
 
-fn by_name(world: &World, tenant: &str) -> Vec<RunId> {
+fn runs_of_tenant(world: &World, tenant: &str) -> Vec<RunId> {
     let runs = world.state.runs().values();
     runs.filter(|run| run.tenant.as_str() == tenant)
         .map(|run| run.id)
@@ -514,7 +514,7 @@ fn by_name(world: &World, tenant: &str) -> Vec<RunId> {
 }
 
 #[test]
-fn stopping_a_run_without_a_right_or_a_need_is_found() {
+fn detects_forbidden_or_unnecessary_preemptions() {
     check(
         reclaimed,
         &[
@@ -522,15 +522,15 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
                 "a victim too many",
                 |world, plan| {
                     let owner = plan.preemptions[0].claimant;
-                    let other = by_name(world, "guests")[1];
+                    let other = runs_of_tenant(world, "guests")[1];
                     plan.preemptions.push(preemption(other, owner));
                 },
                 |found| {
                     matches!(
                         found,
-                        Violation::NeedlessVictim {
+                        Violation::UnnecessaryVictim {
                             fitting: 1,
-                            members: 1,
+                            ranks: 1,
                             ..
                         }
                     )
@@ -556,12 +556,12 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
             (
                 "a victim in its first while",
                 |world, _| world.now_us -= MINUTE_US - 1_000_000,
-                |found| matches!(found, Violation::TooYoung { .. }),
+                |found| matches!(found, Violation::WithinMinRunTime { .. }),
             ),
             (
                 "for one that does not wait",
-                |world, plan| plan.preemptions[0].claimant = by_name(world, "guests")[1],
-                |found| matches!(found, Violation::NoClaimant { .. }),
+                |world, plan| plan.preemptions[0].claimant = runs_of_tenant(world, "guests")[1],
+                |found| matches!(found, Violation::InvalidPreemptor { .. }),
             ),
             (
                 "for one that would have more than its part of what is lent",
@@ -572,26 +572,26 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
                     };
                     plan.preemptions[0].claimant = world.submit_for("others", large);
                 },
-                |found| matches!(found, Violation::NoRight { .. }),
+                |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
                 "for one of the same tenant without a higher priority",
                 |world, plan| {
                     plan.preemptions[0].claimant = world.submit_for("guests", gpus(1));
                 },
-                |found| matches!(found, Violation::NoRight { .. }),
+                |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
                 "for one of the same tenant whose class stops nobody",
                 |world, plan| {
-                    let patient = WorkloadSpec {
+                    let non_preempting = WorkloadSpec {
                         priority: 9,
                         never_preempts: true,
                         ..gpus(1)
                     };
-                    plan.preemptions[0].claimant = world.submit_for("guests", patient);
+                    plan.preemptions[0].claimant = world.submit_for("guests", non_preempting);
                 },
-                |found| matches!(found, Violation::NoRight { .. }),
+                |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
                 "for more than is guaranteed",
@@ -603,20 +603,22 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
                             ..gpus(2)
                         },
                     );
-                    let guests = by_name(world, "guests");
-                    plan.preemptions =
-                        vec![preemption(guests[0], large), preemption(guests[1], large)];
+                    let borrowers = runs_of_tenant(world, "guests");
+                    plan.preemptions = vec![
+                        preemption(borrowers[0], large),
+                        preemption(borrowers[1], large),
+                    ];
                 },
-                |found| matches!(found, Violation::NoRight { .. }),
+                |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
                 "two claims that together pass the guarantee",
                 |world, plan| {
                     let second = world.submit_for("nlp", gpus(2));
-                    let other = by_name(world, "guests")[1];
+                    let other = runs_of_tenant(world, "guests")[1];
                     plan.preemptions.push(preemption(other, second));
                 },
-                |found| matches!(found, Violation::NoRight { .. }),
+                |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
                 "a victim whose end makes too little room",
@@ -632,9 +634,9 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
                 |found| {
                     matches!(
                         found,
-                        Violation::StoppedInVain {
+                        Violation::InsufficientVictims {
                             fitting: 1,
-                            members: 2,
+                            ranks: 2,
                             ..
                         }
                     )
@@ -644,7 +646,7 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
                 "a borrower that would be cut below its quota",
                 |world, plan| {
                     world.quota("guests", 2, None, None);
-                    let other = by_name(world, "guests")[1];
+                    let other = runs_of_tenant(world, "guests")[1];
                     let second = world.submit_for(
                         "nlp",
                         WorkloadSpec {
@@ -654,7 +656,7 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
                     );
                     plan.preemptions.push(preemption(other, second));
                 },
-                |found| matches!(found, Violation::NoRight { .. }),
+                |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
                 "two claims on the same room",
@@ -668,9 +670,9 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
                     );
                     let first = plan.preemptions[0].claimant;
                     // Its victims are on the first's node alone.
-                    let guests = by_name(world, "guests");
-                    world.cancel(guests[0]);
-                    world.end(guests[0], 0, EndKind::Stopped);
+                    let borrowers = runs_of_tenant(world, "guests");
+                    world.cancel(borrowers[0]);
+                    world.end(borrowers[0], 0, EndKind::Stopped);
                     let halves = [
                         world.submit_for("guests", gpus(1)),
                         world.submit_for("guests", gpus(1)),
@@ -681,14 +683,14 @@ fn stopping_a_run_without_a_right_or_a_need_is_found() {
                     plan.preemptions =
                         vec![preemption(halves[0], first), preemption(halves[1], second)];
                 },
-                |found| matches!(found, Violation::ClaimsCollide { .. }),
+                |found| matches!(found, Violation::PreemptorsConflict { .. }),
             ),
         ],
     );
 }
 
 #[test]
-fn a_victim_that_makes_room_below_a_ceiling_that_is_met_still_is_found() {
+fn detects_preemption_that_leaves_tenant_over_limit() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.quota("nlp", 3, Some(3), None);
     let small = world.submit_for("nlp", gpus(1));
@@ -706,23 +708,23 @@ fn a_victim_that_makes_room_below_a_ceiling_that_is_met_still_is_found() {
         preemptions: victims.iter().map(|run| preemption(*run, urgent)).collect(),
         ..Plan::default()
     };
-    let found = |victims: &[RunId]| judge(&world.state, &for_urgent(victims), world.now_us);
+    let found = |victims: &[RunId]| check_plan(&world.state, &for_urgent(victims), world.now_us);
     assert_eq!(found(&[large]), []);
     assert!(matches!(
         found(&[small, large])[..],
-        [Violation::NeedlessVictim { .. }]
+        [Violation::UnnecessaryVictim { .. }]
     ));
     assert!(
-        matches!(found(&[small])[..], [Violation::WouldNotStand { .. }]),
+        matches!(found(&[small])[..], [Violation::PreemptorOverQuota { .. }]),
         "there is room, and 2 with 2 are above 3"
     );
 }
 
 #[test]
-fn a_run_that_may_not_be_preempted_is_not() {
+fn detects_preemption_of_non_preemptible_run() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 2, None, None);
-    let fixed = world.submit_for(
+    let non_preemptible = world.submit_for(
         "nlp",
         WorkloadSpec {
             preemptible: false,
@@ -738,35 +740,40 @@ fn a_run_that_may_not_be_preempted_is_not() {
             ..gpus(1)
         },
     );
-    let wrong = Plan {
-        preemptions: vec![preemption(fixed, urgent)],
+    let invalid = Plan {
+        preemptions: vec![preemption(non_preemptible, urgent)],
         ..Plan::default()
     };
-    let found = judge(&world.state, &wrong, world.now_us);
-    assert_eq!(found, [Violation::Unpreemptible { run: fixed }]);
-}
-
-#[test]
-fn room_that_is_kept_for_a_claimant_is_nobody_elses() {
-    let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
-    world.quota("nlp", 2, None, None);
-    let guest = world.submit_for("guests", gpus(1));
-    world.plan_and_place();
-    world.now_us += MINUTE_US;
-    let owner = world.submit_for("nlp", gpus(2));
-    assert_eq!(world.plan_and_preempt(), [guest]);
-    let thief = world.submit_for("thieves", gpus(1));
-    let right = plan(&world.state, world.now_us);
-    assert_eq!(judge(&world.state, &right, world.now_us), []);
-    let wrong = planned(vec![placement(thief, 1, &[("node-1", &[1])])]);
+    let found = check_plan(&world.state, &invalid, world.now_us);
     assert_eq!(
-        judge(&world.state, &wrong, world.now_us),
-        [Violation::TakesKeptRoom { claimant: owner }]
+        found,
+        [Violation::Unpreemptible {
+            run: non_preemptible
+        }]
     );
 }
 
 #[test]
-fn who_is_in_another_pool_is_stopped_for_nobody_here() {
+fn detects_placement_on_capacity_nominated_for_preemptor() {
+    let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
+    world.quota("nlp", 2, None, None);
+    let borrower = world.submit_for("guests", gpus(1));
+    world.plan_and_place();
+    world.now_us += MINUTE_US;
+    let owner = world.submit_for("nlp", gpus(2));
+    assert_eq!(world.plan_and_preempt(), [borrower]);
+    let thief = world.submit_for("thieves", gpus(1));
+    let valid = plan(&world.state, world.now_us);
+    assert_eq!(check_plan(&world.state, &valid, world.now_us), []);
+    let invalid = planned(vec![placement(thief, 1, &[("node-1", &[1])])]);
+    assert_eq!(
+        check_plan(&world.state, &invalid, world.now_us),
+        [Violation::TakesNominatedCapacity { preemptor: owner }]
+    );
+}
+
+#[test]
+fn detects_victim_in_another_pool() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.join(describe("gold-1", "gold", "A100-80G"));
     let golden = world.submit(WorkloadSpec {
@@ -784,8 +791,8 @@ fn who_is_in_another_pool_is_stopped_for_nobody_here() {
         preemptions: vec![preemption(run, urgent)],
         ..Plan::default()
     };
-    assert_eq!(judge(&world.state, &stop(held), world.now_us), []);
-    let found = judge(&world.state, &stop(golden), world.now_us);
+    assert_eq!(check_plan(&world.state, &stop(held), world.now_us), []);
+    let found = check_plan(&world.state, &stop(golden), world.now_us);
     assert!(
         matches!(found[..], [Violation::OtherPool { .. }]),
         "{found:?}"
@@ -793,7 +800,7 @@ fn who_is_in_another_pool_is_stopped_for_nobody_here() {
 }
 
 #[test]
-fn a_run_that_is_held_after_a_failure_leaves_its_device_idle_until_its_time() {
+fn detects_placement_during_retry_backoff() {
     let mut world = World::with_nodes(&[("node-1", "1xA100-80G")]);
     let run = world.submit(WorkloadSpec {
         retries: 1,
@@ -801,17 +808,17 @@ fn a_run_that_is_held_after_a_failure_leaves_its_device_idle_until_its_time() {
     });
     world.plan_and_place();
     world.end(run, 0, EndKind::Exited { code: 1 });
-    let hasty = planned(vec![placement(run, 2, &[("node-1", &[0])])]);
-    let found = |world: &World, plan: &Plan| judge(&world.state, plan, world.now_us);
+    let premature = planned(vec![placement(run, 2, &[("node-1", &[0])])]);
+    let found = |world: &World, plan: &Plan| check_plan(&world.state, plan, world.now_us);
     assert_eq!(found(&world, &planned(Vec::new())), []);
-    assert_eq!(found(&world, &hasty), [Violation::Held { run }]);
-    world.wait_out(run);
-    assert_eq!(found(&world, &hasty), []);
+    assert_eq!(found(&world, &premature), [Violation::Blocked { run }]);
+    world.skip_backoff(run);
+    assert_eq!(found(&world, &premature), []);
     assert_ne!(found(&world, &planned(Vec::new())), []);
 }
 
 #[test]
-fn a_run_whose_budget_is_spent_starts_no_more() {
+fn detects_placement_when_budget_is_exhausted() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.accept(Command::SetBudget(commands::SetBudget {
         budget: Box::new(Budget {
@@ -826,11 +833,11 @@ fn a_run_whose_budget_is_spent_starts_no_more() {
     }));
     world.submit(gpus(1));
     world.plan_and_place();
-    let waits = world.submit(gpus(1));
-    let next = planned(vec![placement(waits, 1, &[("node-1", &[1])])]);
+    let queued = world.submit(gpus(1));
+    let next = planned(vec![placement(queued, 1, &[("node-1", &[1])])]);
     world.now_us += MINUTE_US;
     world.accept(Command::Tick);
-    let found = judge(&world.state, &next, world.now_us);
-    assert_eq!(found, [Violation::Held { run: waits }]);
-    assert_eq!(judge(&world.state, &Plan::default(), world.now_us), []);
+    let found = check_plan(&world.state, &next, world.now_us);
+    assert_eq!(found, [Violation::Blocked { run: queued }]);
+    assert_eq!(check_plan(&world.state, &Plan::default(), world.now_us), []);
 }

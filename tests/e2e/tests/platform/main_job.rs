@@ -21,7 +21,7 @@ with platform.training_run(name="toy", tags={"project": "e2e"}) as run:
 "#;
 
 #[test]
-fn three_lines_are_run_watched_tracked_registered_and_charged() {
+fn training_script_is_run_tracked_registered_and_charged() {
     let platform = Platform::start();
     let folder = platform.code("toy", &[("train.py", TRAIN)]);
     let run = platform.cli_in(&folder, &["run", "--tag", "team=nlp", "train.py"]);
@@ -112,7 +112,7 @@ pub fn points(series: &Value) -> Vec<(i64, f64)> {
 }
 
 #[test]
-fn every_end_of_a_workload_has_its_exit_code_and_its_words() {
+fn each_run_outcome_has_its_exit_code() {
     let platform = Platform::start();
     let folder = platform.code("empty", &[("note.txt", "x")]);
     let run = |arguments: &[&str]| {
@@ -159,7 +159,7 @@ fn every_end_of_a_workload_has_its_exit_code_and_its_words() {
 }
 
 #[test]
-fn retries_are_for_failures_and_every_attempt_is_kept() {
+fn failed_run_is_retried_and_all_attempts_are_recorded() {
     let platform = Platform::start();
     platform
         .cli(&["policy", "set", "--retry-wait", "10ms"])
@@ -194,7 +194,7 @@ fn retries_are_for_failures_and_every_attempt_is_kept() {
 }
 
 #[test]
-fn a_detached_run_is_waited_for_cancelled_and_looked_at_by_json() {
+fn detached_run_supports_wait_cancel_and_json_output() {
     let platform = Platform::start();
     let folder = platform.code(
         "work",
@@ -214,8 +214,8 @@ fn a_detached_run_is_waited_for_cancelled_and_looked_at_by_json() {
     platform
         .cli(&["runs", "wait", "--timeout", "300ms", &id])
         .expect(6);
-    let refused = platform.cli(&["stop", &id, "--dry-run", "--json"]);
-    assert!(refused.expect(0).contains(&id), "{refused:?}");
+    let rejected = platform.cli(&["stop", &id, "--dry-run", "--json"]);
+    assert!(rejected.expect(0).contains(&id), "{rejected:?}");
     assert_eq!(platform.run(&id)["state"], "running");
 
     let follow = platform
@@ -293,7 +293,7 @@ fn a_detached_run_is_waited_for_cancelled_and_looked_at_by_json() {
 }
 
 #[test]
-fn an_attached_run_with_json_prints_one_document_a_line() {
+fn attached_run_with_json_prints_json_lines() {
     let platform = Platform::start();
     let script = format!("{TRAIN}print('the end\\n\\n')\n");
     let folder = platform.code("toy", &[("train.py", &script)]);
@@ -309,7 +309,7 @@ fn an_attached_run_with_json_prints_one_document_a_line() {
 }
 
 #[test]
-fn a_dry_run_shows_the_plan_and_submits_nothing() {
+fn dry_run_shows_plan_without_submitting() {
     let platform = Platform::start();
     let folder = platform.code("toy", &[("train.py", TRAIN)]);
     let plan = platform
@@ -341,7 +341,7 @@ fn a_dry_run_shows_the_plan_and_submits_nothing() {
 }
 
 #[test]
-fn runs_are_compared_and_their_artifacts_come_back_as_they_were() {
+fn runs_can_be_compared_and_artifacts_round_trip() {
     let platform = Platform::start();
     let script = r#"
 import os, sys
@@ -399,7 +399,7 @@ with platform.training_run() as run:
 }
 
 #[test]
-fn a_second_run_of_an_unchanged_folder_has_the_same_package() {
+fn unchanged_folder_produces_same_package_hash() {
     let platform = Platform::start();
     let folder = platform.code("toy", &[("train.py", "print('hello')\n")]);
     let arguments = ["run", "--quiet", "--tag", "team=nlp", "train.py"];

@@ -4,25 +4,25 @@
 //! write is under way a member takes nothing in.
 
 use crate::Defect;
-use crate::network::Party;
-use crate::state::coordinators::{Asked, MemberEvent, Running};
-use crate::state::users::Answer;
-use crate::state::watchers::Watched;
+use crate::network::Endpoint;
+use crate::state::coordinators::{MemberEvent, MemberProcess, PendingRequest};
+use crate::state::users::Response;
+use crate::state::watchers::WatchBuffer;
 use crate::timing::LEASE;
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 use coordinator_core::state::Event;
 use coordinator_replica::{
-    Effects, Input, ProposalRefused, Replica, ReplicaConfig, decode_entry, encode_entry,
+    Effects, Input, InputError, Replica, ReplicaConfig, decode_entry, encode_entry,
     encode_snapshot, read_snapshot,
 };
 use coordinator_scheduler::Planner;
-use coordinator_services::agents::dispatch::Concerned;
+use coordinator_services::agents::dispatch::AffectedRuns;
 use raft::eraftpb::{Message, MessageType, Snapshot};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TICK_US: u64 = 50_000;
 /// Ticks between looks at what is due by time: half a second.
-const LOOK_TICKS: u64 = 10;
+const LEADER_TASK_TICKS: u64 = 10;
 const SNAPSHOT_AFTER: u64 = 60;
 const KEEP_ENTRIES: u64 = 20;
 
@@ -33,7 +33,7 @@ impl World {
         if member.running.is_some() {
             return;
         }
-        member.life += 1;
+        member.incarnation += 1;
         let mut config = ReplicaConfig::new(member.id);
         // Distinct, for raft would draw them from the thread's own random source.
         config.pinned_election_ticks = Some(14 + 4 * m);
@@ -44,40 +44,40 @@ impl World {
         let replica = match replica {
             Ok(replica) => replica,
             Err(reason) => {
-                let seen = format!("member {} cannot start: {reason}", member.id);
-                return self.judge.blame(self.now_us, "I5", seen);
+                let violation = format!("member {} cannot start: {reason}", member.id);
+                return self.oracle.record_violation(self.now_us, "I5", violation);
             }
         };
         let stamp_us = replica.state().time_us();
-        let watched = Watched::since(replica.applied_index());
-        member.running = Some(Running {
+        let watch_buffer = WatchBuffer::since(replica.applied_index());
+        member.running = Some(MemberProcess {
             replica,
             is_writing: false,
-            owed: None,
+            blocked_effects: None,
             inbox: Vec::new(),
-            asked: BTreeMap::new(),
+            pending: BTreeMap::new(),
             reads: Vec::new(),
             next_token: 0,
             stamp_us,
             ticks: 0,
             leading_since: None,
-            heard: BTreeMap::new(),
+            last_seen: BTreeMap::new(),
             being_lost: BTreeSet::new(),
             sessions: BTreeMap::new(),
             planner: Planner::default(),
-            plans_under_way: 0,
+            plans_in_flight: 0,
             planned_index: 0,
             plan_at_us: None,
             is_exporting: false,
-            watched,
+            watch_buffer,
         });
-        self.later(m, TICK_US, MemberEvent::Tick);
-        self.pump(m);
+        self.schedule_member_event(m, TICK_US, MemberEvent::Tick);
+        self.process_effects(m);
     }
 
-    fn later(&mut self, m: usize, delay_us: u64, event: MemberEvent) {
-        let life = self.members[m].life;
-        self.after(delay_us, Happening::Member(m, life, event));
+    fn schedule_member_event(&mut self, m: usize, delay_us: u64, event: MemberEvent) {
+        let incarnation = self.members[m].incarnation;
+        self.schedule(delay_us, SimEvent::Member(m, incarnation, event));
     }
 
     pub fn crash_member(&mut self, m: usize) {
@@ -86,27 +86,27 @@ impl World {
         member.disk.crash(&mut self.random);
         let id = member.id;
         for other in 0..self.members.len() {
-            let way_us = self.way_us(Party::Member(m), Party::Member(other));
-            if let Some(way_us) = way_us.filter(|_| other != m) {
-                self.later(other, way_us, MemberEvent::PeerGone(id));
+            let latency_us = self.link_delay_us(Endpoint::Member(m), Endpoint::Member(other));
+            if let Some(latency_us) = latency_us.filter(|_| other != m) {
+                self.schedule_member_event(other, latency_us, MemberEvent::PeerGone(id));
             }
         }
-        self.sessions_break_at(Party::Member(m));
+        self.close_sessions_of(Endpoint::Member(m));
     }
 
-    pub fn member_event(&mut self, m: usize, event: MemberEvent) {
+    pub fn handle_member_event(&mut self, m: usize, event: MemberEvent) {
         match event {
             MemberEvent::Tick => {
-                self.later(m, TICK_US, MemberEvent::Tick);
+                self.schedule_member_event(m, TICK_US, MemberEvent::Tick);
                 let running = self.members[m].running.as_mut();
                 let ticks = running.map_or(0, |running| {
                     running.ticks += 1;
                     running.ticks
                 });
                 self.feed(m, Input::Tick);
-                if ticks.is_multiple_of(LOOK_TICKS) && self.members[m].leads() {
-                    self.look_at_leases(m);
-                    self.look_at_members(m);
+                if ticks.is_multiple_of(LEADER_TASK_TICKS) && self.members[m].is_leader() {
+                    self.check_leases(m);
+                    self.reconcile_membership(m);
                     self.export(m);
                 }
             }
@@ -114,13 +114,13 @@ impl World {
                 if self.planted == Some(Defect::LyingDisk) && self.random.u8(0..10) == 0 {
                     self.members[m].disk.lose_write();
                 } else {
-                    self.members[m].disk.confirm();
+                    self.members[m].disk.complete_write();
                 }
                 if let Some(effects) = effects {
                     if let Some(running) = &mut self.members[m].running {
                         running.is_writing = false;
                     }
-                    self.finish(m, *effects);
+                    self.finish_effects(m, *effects);
                 }
             }
             MemberEvent::Raft(message) => {
@@ -132,7 +132,11 @@ impl World {
                             state: Box::new(state),
                         },
                         Err(error) => {
-                            return self.judge.blame(self.now_us, "I11", error.to_string());
+                            return self.oracle.record_violation(
+                                self.now_us,
+                                "I11",
+                                error.to_string(),
+                            );
                         }
                     }
                 } else {
@@ -143,13 +147,13 @@ impl World {
             MemberEvent::SnapshotSent { to, arrived } => {
                 self.feed(m, Input::SnapshotSent { to, arrived });
             }
-            MemberEvent::PeerGone(id) => self.feed(m, Input::Gone(id)),
+            MemberEvent::PeerGone(id) => self.feed(m, Input::PeerDown(id)),
             MemberEvent::SessionGone { machine, session } => {
-                self.coordinator_loses_session(m, machine, session);
+                self.handle_session_loss(m, machine, session);
             }
             MemberEvent::Crash => self.crash_member(m),
         }
-        self.pump(m);
+        self.process_effects(m);
         self.plan(m);
     }
 
@@ -173,62 +177,63 @@ impl World {
             return;
         };
         // A peer gets nothing more before raft knows what became of its snapshot.
-        let keeps = matches!(input, Input::SnapshotSent { .. }) && running.owed.is_some();
-        if running.is_writing || keeps {
+        let must_queue =
+            matches!(input, Input::SnapshotSent { .. }) && running.blocked_effects.is_some();
+        if running.is_writing || must_queue {
             running.inbox.push(input);
-        } else if running.owed.is_some() {
+        } else if running.blocked_effects.is_some() {
             // Raft takes no input between effects and their persistence, and a full disk may take long.
-            self.refuse(m, token(&input), None);
+            self.reject_input(m, token(&input), None);
         } else {
-            self.take(m, input);
+            self.step_replica(m, input);
         }
     }
 
     /// The disk takes writes again.
-    pub fn space_returns(&mut self, m: usize) {
+    pub fn free_disk_space(&mut self, m: usize) {
         let member = &mut self.members[m];
-        member.is_full = false;
+        member.is_disk_full = false;
         if let Some(effects) = member
             .running
             .as_mut()
-            .and_then(|running| running.owed.take())
+            .and_then(|running| running.blocked_effects.take())
         {
             self.write(m, effects);
         }
-        self.pump(m);
+        self.process_effects(m);
     }
 
     /// Whoever asked for something that was not taken is told so.
-    fn refuse(&mut self, m: usize, token: Option<u64>, leader: Option<u64>) {
+    fn reject_input(&mut self, m: usize, token: Option<u64>, leader: Option<u64>) {
         let running = self.members[m].running.as_mut();
-        let asked = running.and_then(|running| running.asked.remove(&token?));
-        if let Some(asked) = asked {
-            self.resolve(m, asked, Err(Answer::NotDone { leader }));
+        let pending = running.and_then(|running| running.pending.remove(&token?));
+        if let Some(pending) = pending {
+            self.resolve(m, pending, Err(Response::NotApplied { leader }));
         }
     }
 
-    fn take(&mut self, m: usize, input: Input) {
+    fn step_replica(&mut self, m: usize, input: Input) {
         let token = token(&input);
         let Some(running) = &mut self.members[m].running else {
             return;
         };
-        let Err(refused) = running.replica.input(input) else {
+        let Err(rejection) = running.replica.input(input) else {
             return;
         };
-        let leader = match refused {
-            ProposalRefused::NotLeader { leader } => leader,
+        let leader = match rejection {
+            InputError::NotLeader { leader } => leader,
             _ => None,
         };
-        self.refuse(m, token, leader);
+        self.reject_input(m, token, leader);
     }
 
     /// Persist, then send, then apply and reply, until nothing is owed.
-    pub fn pump(&mut self, m: usize) {
+    pub fn process_effects(&mut self, m: usize) {
         loop {
             let Some(running) = &mut self.members[m].running else {
                 return;
             };
-            if running.is_writing || running.owed.is_some() {
+            if running.is_writing || running.blocked_effects.is_some() {
                 return;
             }
             let Some(mut effects) = running.replica.effects() else {
@@ -236,23 +241,23 @@ impl World {
                     return;
                 }
                 for input in std::mem::take(&mut running.inbox) {
-                    self.take(m, input);
+                    self.step_replica(m, input);
                 }
                 continue;
             };
             for message in std::mem::take(&mut effects.early_messages) {
                 self.send_to_peer(m, message);
             }
-            let owes_sync =
+            let needs_sync =
                 effects.must_sync || !effects.entries.is_empty() || effects.snapshot.is_some();
-            if owes_sync {
+            if needs_sync {
                 self.write(m, effects);
                 continue;
             }
             if let Some(hard_state) = &effects.hard_state {
-                self.members[m].disk.note(hard_state);
+                self.members[m].disk.write_unsynced(hard_state);
             }
-            self.finish(m, effects);
+            self.finish_effects(m, effects);
         }
     }
 
@@ -263,28 +268,28 @@ impl World {
         let Some(running) = &mut member.running else {
             return;
         };
-        if member.is_full {
-            running.owed = Some(effects);
+        if member.is_disk_full {
+            running.blocked_effects = Some(effects);
             return;
         }
         if member.fails_next_write {
-            member.disk.begin(&effects);
+            member.disk.begin_write(&effects);
             return self.crash_member(m);
         }
         let delay_us = self.random.u64(100..=member.disk_delay_us);
         if self.planted == Some(Defect::SendBeforePersist) {
-            member.disk.confirm();
-            member.disk.begin(&effects);
-            self.later(m, delay_us * 20, MemberEvent::Written(None));
-            return self.finish(m, effects);
+            member.disk.complete_write();
+            member.disk.begin_write(&effects);
+            self.schedule_member_event(m, delay_us * 20, MemberEvent::Written(None));
+            return self.finish_effects(m, effects);
         }
-        member.disk.begin(&effects);
+        member.disk.begin_write(&effects);
         running.is_writing = true;
-        self.later(m, delay_us, MemberEvent::Written(Some(Box::new(effects))));
+        self.schedule_member_event(m, delay_us, MemberEvent::Written(Some(Box::new(effects))));
     }
 
     /// What is durable is sent, applied and answered.
-    fn finish(&mut self, m: usize, mut effects: Effects) {
+    fn finish_effects(&mut self, m: usize, mut effects: Effects) {
         for message in std::mem::take(&mut effects.messages) {
             self.send_to_peer(m, message);
         }
@@ -292,7 +297,7 @@ impl World {
         let Some(running) = &mut member.running else {
             return;
         };
-        if effects.snapshot_wanted {
+        if effects.snapshot_needed {
             let metadata = running.replica.snapshot_metadata();
             let encoded = encode_snapshot(&metadata, &running.replica.state());
             match encoded {
@@ -302,51 +307,60 @@ impl World {
                     snapshot.data = bytes.into();
                     running.replica.offer_snapshot(snapshot);
                 }
-                Err(error) => self.judge.blame(self.now_us, "I11", error.to_string()),
+                Err(error) => self
+                    .oracle
+                    .record_violation(self.now_us, "I11", error.to_string()),
             }
         }
         let outcome = match running.replica.persisted(effects) {
             Ok(outcome) => outcome,
-            Err(fatal) => return self.judge.blame(self.now_us, "I11", fatal.to_string()),
+            Err(fatal) => {
+                return self
+                    .oracle
+                    .record_violation(self.now_us, "I11", fatal.to_string());
+            }
         };
         let applied_index = running.replica.applied_index();
         let disk = &member.disk;
-        self.judge
-            .follow(self.now_us, applied_index, |index| disk.entry(index));
+        self.oracle
+            .advance_to(self.now_us, applied_index, |index| disk.entry(index));
         if !outcome.applied.is_empty() || outcome.restored {
             let state = running.replica.state();
-            self.judge
+            self.oracle
                 .compare(self.now_us, member.id, &state, &outcome.applied);
         }
         running
-            .watched
+            .watch_buffer
             .add(&outcome.applied, applied_index, outcome.restored);
         running.reads.extend(outcome.reads);
-        let mut resolved: Vec<(Asked, Result<Vec<Event>, Answer>)> = Vec::new();
-        let mut concerned = Concerned::default();
+        let mut resolved: Vec<(PendingRequest, Result<Vec<Event>, Response>)> = Vec::new();
+        let mut affected = AffectedRuns::default();
         for applied in outcome.applied {
-            concerned.add(&applied.events);
-            if let Some(asked) = applied.token.and_then(|token| running.asked.remove(&token)) {
-                resolved.push((asked, Ok(applied.events)));
+            affected.add(&applied.events);
+            if let Some(pending) = applied
+                .token
+                .and_then(|token| running.pending.remove(&token))
+            {
+                resolved.push((pending, Ok(applied.events)));
             }
         }
-        for token in outcome.overruled {
-            if let Some(asked) = running.asked.remove(&token) {
-                resolved.push((asked, Err(Answer::NotDone { leader: None })));
+        for token in outcome.overwritten {
+            if let Some(pending) = running.pending.remove(&token) {
+                resolved.push((pending, Err(Response::NotApplied { leader: None })));
             }
         }
         for token in outcome.unknown {
-            if let Some(asked) = running.asked.remove(&token) {
-                resolved.push((asked, Err(Answer::Unknown)));
+            if let Some(pending) = running.pending.remove(&token) {
+                resolved.push((pending, Err(Response::Unknown)));
             }
         }
-        self.follow_role(m);
-        self.tell_agents(m, &concerned);
-        for (asked, result) in resolved {
-            self.resolve(m, asked, result);
+        self.handle_role_change(m);
+        self.notify_agents(m, &affected);
+        for (pending, result) in resolved {
+            self.resolve(m, pending, result);
         }
-        self.answer_reads(m, applied_index);
-        self.tell_watcher(m);
+        self.serve_ready_reads(m, applied_index);
+        self.notify_watcher(m);
         self.save_snapshot(m);
     }
 
@@ -356,23 +370,23 @@ impl World {
             return;
         };
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-        let (from, peer) = (Party::Member(m), Party::Member(to));
+        let (from, peer) = (Endpoint::Member(m), Endpoint::Member(to));
         let arrivals = self.network.datagram(from, peer, &mut self.random);
         if is_snapshot {
             // Whoever carries a snapshot knows whether it arrived.
             let arrived = !arrivals.is_empty() && self.members[to].running.is_some();
             let to = message.to;
-            self.later(m, 60_000, MemberEvent::SnapshotSent { to, arrived });
+            self.schedule_member_event(m, 60_000, MemberEvent::SnapshotSent { to, arrived });
         }
         for delay_us in arrivals {
-            self.later(to, delay_us, MemberEvent::Raft(Box::new(message.clone())));
+            self.schedule_member_event(to, delay_us, MemberEvent::Raft(Box::new(message.clone())));
         }
     }
 
     /// A new leader has heard nobody yet; one that no longer leads speaks to no agent.
-    fn follow_role(&mut self, m: usize) {
+    fn handle_role_change(&mut self, m: usize) {
         let now = self.instant();
-        let leads = self.members[m].leads();
+        let leads = self.members[m].is_leader();
         let planted = self.planted;
         let Some(running) = &mut self.members[m].running else {
             return;
@@ -383,10 +397,10 @@ impl World {
             if planted == Some(Defect::StaleHeartbeats) {
                 running.leading_since = now.checked_sub(LEASE * 10);
             } else {
-                running.heard.clear();
+                running.last_seen.clear();
             }
             let id = self.members[m].id;
-            self.say(|| format!("member {id} leads"));
+            self.log_line(|| format!("member {id} leads"));
         } else if !leads && running.leading_since.take().is_some() {
             running.being_lost.clear();
             for session in std::mem::take(&mut running.sessions).into_values() {
@@ -416,7 +430,9 @@ impl World {
                 member.disk.save_snapshot(metadata, bytes, keep_after);
                 running.replica.compact(keep_after);
             }
-            Err(error) => self.judge.blame(self.now_us, "I11", error.to_string()),
+            Err(error) => self
+                .oracle
+                .record_violation(self.now_us, "I11", error.to_string()),
         }
     }
 }

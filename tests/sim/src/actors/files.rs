@@ -4,9 +4,9 @@
 //! one on every coordinator once the faults have healed.
 
 use crate::Defect;
-use crate::network::Party;
+use crate::network::Endpoint;
 use crate::world::World;
-use coordinator_replica::files::{FileId, Survey, write_quorum};
+use coordinator_replica::files::{FileId, FileLocations, write_quorum};
 
 const STEP_US: u64 = 250_000;
 /// Repair is slow, so that faults and replacements interrupt it.
@@ -34,8 +34,8 @@ impl World {
             .iter()
             .any(|file| self.copies(file) == 0)
         {
-            self.judge
-                .blame(self.now_us, "I14", "an acknowledged file has no copy");
+            self.oracle
+                .record_violation(self.now_us, "I14", "an acknowledged file has no copy");
         }
     }
 
@@ -47,7 +47,7 @@ impl World {
     }
 
     /// Whether `platform cluster status` says that the files survive the loss of any coordinator.
-    pub fn do_files_tolerate_a_loss(&self) -> bool {
+    pub fn files_tolerate_member_loss(&self) -> bool {
         self.responding_leader()
             .is_some_and(|leader| self.survey(leader).health().may_fail > 0)
     }
@@ -60,30 +60,30 @@ impl World {
     }
 
     fn responds(&self, m: usize) -> bool {
-        let stopped = self.stopped.get(&Party::Member(m));
+        let stopped = self.paused.get(&Endpoint::Member(m));
         self.members[m].running.is_some() && stopped.is_none_or(|until_us| *until_us <= self.now_us)
     }
 
     fn responding_leader(&self) -> Option<usize> {
-        (0..self.members.len()).find(|m| self.members[*m].leads() && self.responds(*m))
+        (0..self.members.len()).find(|m| self.members[*m].is_leader() && self.responds(*m))
     }
 
     fn reaches(&self, from: usize, to: usize) -> bool {
-        let (one, other) = (Party::Member(from), Party::Member(to));
+        let (one, other) = (Endpoint::Member(from), Endpoint::Member(to));
         self.responds(to)
             && (from == to || self.network.is_open(one, other) && self.network.is_open(other, one))
     }
 
     /// The acknowledged files stand for the references in the database.
-    fn survey(&self, from: usize) -> Survey {
+    fn survey(&self, from: usize) -> FileLocations {
         let reached = self
             .members
             .iter()
             .enumerate()
             .filter(|(to, _)| self.reaches(from, *to));
         let stored = reached.map(|(_, member)| (member.id, member.files.clone()));
-        Survey::new(
-            self.wanted.clone(),
+        FileLocations::new(
+            self.desired_members.clone(),
             stored.collect(),
             self.files.acknowledged.clone(),
         )
@@ -92,7 +92,7 @@ impl World {
     fn upload(&mut self) {
         let Some(leader) = self
             .responding_leader()
-            .filter(|m| !self.members[*m].is_full)
+            .filter(|m| !self.members[*m].is_disk_full)
         else {
             return;
         };
@@ -100,7 +100,7 @@ impl World {
         self.files.random.fill(&mut file);
         for m in 0..self.members.len() {
             let arrives = m == leader || self.reaches(leader, m) && self.files.random.u8(..4) > 0;
-            if arrives && !self.members[m].is_full {
+            if arrives && !self.members[m].is_disk_full {
                 self.members[m].files.insert(file);
             }
         }
@@ -111,7 +111,7 @@ impl World {
 
     fn repair(&mut self, m: usize) {
         if !self.responds(m)
-            || self.members[m].is_full
+            || self.members[m].is_disk_full
             || self.planted == Some(Defect::FilesNotRepaired)
         {
             return;
@@ -139,7 +139,10 @@ impl World {
     }
 
     fn try_replacement(&mut self, m: usize) {
-        let Some(leader) = self.responding_leader().filter(|_| self.is_group_whole()) else {
+        let Some(leader) = self
+            .responding_leader()
+            .filter(|_| self.is_membership_converged())
+        else {
             return;
         };
         // `platform cluster remove` needs a majority of those that remain, which is both of them.
@@ -148,7 +151,7 @@ impl World {
         }
         let id = self.members[m].id;
         let remaining: Vec<u64> = self
-            .wanted
+            .desired_members
             .iter()
             .copied()
             .filter(|other| *other != id)
@@ -162,12 +165,12 @@ impl World {
                 .iter()
                 .filter(|one| one.is_voter)
                 .map(|one| &one.id)
-                .eq(&self.wanted)
+                .eq(&self.desired_members)
         }) {
             return;
         }
         let verdict = self.survey(leader).check_removal(id, &remaining);
-        self.say(|| format!("the operator removes member {id}: {verdict:?}"));
+        self.log_line(|| format!("the operator removes member {id}: {verdict:?}"));
         if verdict.is_err() && self.planted != Some(Defect::LastCopyRemoved) {
             *self.faults.entry("removals refused").or_default() += 1;
             return;

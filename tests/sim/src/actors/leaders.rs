@@ -2,26 +2,26 @@
 //! by itself. Leases, dispatch and plans are the real ones; only the loops that ask for them are here.
 
 use crate::Defect;
-use crate::network::Party;
-use crate::state::coordinators::Asked;
-use crate::state::nodes::{Down, Up};
-use crate::state::users::{Answer, Request};
+use crate::network::Endpoint;
+use crate::state::coordinators::PendingRequest;
+use crate::state::nodes::{AgentMessage, CoordinatorMessage};
+use crate::state::users::{Request, Response};
 use crate::timing::LEASE;
-use crate::world::{Happening, World};
-use coordinator::leader::leases::{LeaseClock, due};
-use coordinator::leader::membership::{Step, next_step};
-use coordinator_core::commands::{self, Command, Entry, MemberReport};
+use crate::world::{SimEvent, World};
+use coordinator::leader::leases::{LeaseClock, due_commands};
+use coordinator::leader::membership::{MembershipStep, next_step};
+use coordinator_core::commands::{self, Command, Entry, RankReport};
 use coordinator_core::state::{Event, State};
 use coordinator_replica::Input;
 use coordinator_scheduler::{Plan, plan};
 use coordinator_services::agents::convert::report;
-use coordinator_services::agents::dispatch::{Concerned, changes, everything};
-use platform_spec::{MemberKey, NodeName};
+use coordinator_services::agents::dispatch::{AffectedRuns, desired_changes, full_state};
+use platform_spec::{NodeName, RankKey};
 use std::collections::BTreeSet;
 
 /// After a plan of which nothing was accepted, as the shell waits.
-const REFUSED_AGAIN_US: u64 = 100_000;
-const EXPORTED_AT_ONCE: usize = 64;
+const REPLAN_DELAY_US: u64 = 100_000;
+const EXPORT_BATCH_SIZE: usize = 64;
 
 impl World {
     fn propose(
@@ -30,7 +30,7 @@ impl World {
         actor: String,
         idempotency_key: Option<String>,
         command: Command,
-        asked: Asked,
+        pending: PendingRequest,
     ) {
         let wall_us = self.members[m].wall_us(self.now_us);
         let Some(running) = &mut self.members[m].running else {
@@ -40,7 +40,7 @@ impl World {
         running.stamp_us = stamp_us;
         running.next_token += 1;
         let token = running.next_token;
-        running.asked.insert(token, asked);
+        running.pending.insert(token, pending);
         let entry = Box::new(Entry {
             stamp_us,
             actor,
@@ -48,56 +48,63 @@ impl World {
             command,
         });
         self.feed(m, Input::Propose { token, entry });
-        self.pump(m);
+        self.process_effects(m);
     }
 
-    fn as_leader(&mut self, m: usize, command: Command, asked: Asked) {
-        self.propose(m, "leader".to_owned(), None, command, asked);
+    fn propose_as_leader(&mut self, m: usize, command: Command, pending: PendingRequest) {
+        self.propose(m, "leader".to_owned(), None, command, pending);
     }
 
     /// What was asked has come to something.
-    pub fn resolve(&mut self, m: usize, asked: Asked, result: Result<Vec<Event>, Answer>) {
-        match asked {
-            Asked::User { call, attempt } | Asked::Read { call, attempt, .. } => {
-                let answer = result.map_or_else(|answer| answer, Answer::Done);
-                self.answer_user(m, call, attempt, answer);
+    pub fn resolve(
+        &mut self,
+        m: usize,
+        pending: PendingRequest,
+        result: Result<Vec<Event>, Response>,
+    ) {
+        match pending {
+            PendingRequest::User { call, attempt } | PendingRequest::Read { call, attempt, .. } => {
+                let response = result.map_or_else(|response| response, Response::Applied);
+                self.respond_to_user(m, call, attempt, response);
             }
-            Asked::Hello { session, held } if result.is_ok() => {
+            PendingRequest::Hello { session, held } if result.is_ok() => {
                 let reports: Vec<_> = held.iter().filter_map(report).collect();
-                let keys: Vec<MemberKey> = reports.iter().map(|report| report.key).collect();
+                let keys: Vec<RankKey> = reports.iter().map(|report| report.key).collect();
                 if reports.is_empty() {
                     return self.open_session(m, session, &keys);
                 }
-                self.propose_report(m, session, reports, Asked::Held { session, keys });
+                self.propose_report(m, session, reports, PendingRequest::Held { session, keys });
             }
-            Asked::Held { session, keys } if result.is_ok() => self.open_session(m, session, &keys),
-            Asked::Report { session, sequence } if result.is_ok() => {
-                self.send_down(session, Down::Acknowledged(sequence));
+            PendingRequest::Held { session, keys } if result.is_ok() => {
+                self.open_session(m, session, &keys)
             }
-            Asked::Hello { session, .. }
-            | Asked::Held { session, .. }
-            | Asked::Report { session, .. } => self.close_session(session),
-            Asked::Plan => {
-                let refused = !result.is_ok_and(|events| events.iter().any(Event::is_change));
+            PendingRequest::Report { session, sequence } if result.is_ok() => {
+                self.send_to_agent(session, CoordinatorMessage::Acknowledged(sequence));
+            }
+            PendingRequest::Hello { session, .. }
+            | PendingRequest::Held { session, .. }
+            | PendingRequest::Report { session, .. } => self.close_session(session),
+            PendingRequest::Plan => {
+                let rejected = !result.is_ok_and(|events| events.iter().any(Event::is_change));
                 let now_us = self.now_us;
                 if let Some(running) = &mut self.members[m].running {
-                    running.plans_under_way -= 1;
-                    if refused {
-                        running.plan_at_us = Some(now_us + REFUSED_AGAIN_US);
+                    running.plans_in_flight -= 1;
+                    if rejected {
+                        running.plan_at_us = Some(now_us + REPLAN_DELAY_US);
                     }
                 }
             }
-            Asked::Books => {
+            PendingRequest::Export => {
                 if let Some(running) = &mut self.members[m].running {
                     running.is_exporting = false;
                 }
             }
-            Asked::Loss(node) => {
+            PendingRequest::NodeLoss(node) => {
                 if let Some(running) = &mut self.members[m].running {
                     running.being_lost.remove(&node);
                 }
             }
-            Asked::Nobody => {}
+            PendingRequest::Detached => {}
         }
     }
 
@@ -105,8 +112,8 @@ impl World {
         &mut self,
         m: usize,
         session: u64,
-        mut members: Vec<MemberReport>,
-        asked: Asked,
+        mut members: Vec<RankReport>,
+        pending: PendingRequest,
     ) {
         let Some(machine) = self.sessions.get(&session).map(|session| session.machine) else {
             return;
@@ -135,71 +142,91 @@ impl World {
             actor,
             None,
             Command::Report(commands::Report { node, members }),
-            asked,
+            pending,
         );
     }
 
     /// An agent speaks to the coordinator of its session.
-    pub fn coordinator_hears(&mut self, m: usize, session: u64, machine: usize, message: Up) {
+    pub fn handle_agent_message(
+        &mut self,
+        m: usize,
+        session: u64,
+        machine: usize,
+        message: AgentMessage,
+    ) {
         let name = self.machines[machine].name();
         let now = self.instant();
-        let leads = self.members[m].leads();
+        let leads = self.members[m].is_leader();
         let Some(running) = &mut self.members[m].running else {
             return;
         };
-        if let Up::Hello { description, held } = message {
+        if let AgentMessage::Hello { description, held } = message {
             if !leads || running.being_lost.contains(&name) {
                 return self.close_session(session);
             }
             // A sign of life: it is not declared lost while its session opens.
-            running.heard.insert(name.clone(), now);
+            running.last_seen.insert(name.clone(), now);
             let command = Command::RegisterNode(commands::RegisterNode { description });
             let actor = format!("agent:{name}");
-            return self.propose(m, actor, None, command, Asked::Hello { session, held });
+            return self.propose(
+                m,
+                actor,
+                None,
+                command,
+                PendingRequest::Hello { session, held },
+            );
         }
         if running.sessions.get(&machine) != Some(&session) {
             return self.close_session(session);
         }
-        running.heard.insert(name, now);
+        running.last_seen.insert(name, now);
         match message {
-            Up::Hello { .. } => {}
-            Up::Heartbeat { sent_boottime_us } => {
-                self.send_down(session, Down::LeaseRenewed { sent_boottime_us });
+            AgentMessage::Hello { .. } => {}
+            AgentMessage::Heartbeat { sent_boottime_us } => {
+                self.send_to_agent(
+                    session,
+                    CoordinatorMessage::LeaseRenewed { sent_boottime_us },
+                );
             }
-            Up::Report { sequence, members } => {
+            AgentMessage::Report { sequence, members } => {
                 let members = members.iter().filter_map(report).collect();
-                self.propose_report(m, session, members, Asked::Report { session, sequence });
+                self.propose_report(
+                    m,
+                    session,
+                    members,
+                    PendingRequest::Report { session, sequence },
+                );
             }
         }
         self.plan(m);
     }
 
-    fn open_session(&mut self, m: usize, session: u64, held: &[MemberKey]) {
+    fn open_session(&mut self, m: usize, session: u64, held: &[RankKey]) {
         let Some(machine) = self.sessions.get(&session).map(|session| session.machine) else {
             return;
         };
         let name = self.machines[machine].name();
         let now = self.instant();
-        if !self.members[m].leads() {
+        if !self.members[m].is_leader() {
             return self.close_session(session);
         }
         let Some(running) = &mut self.members[m].running else {
             return;
         };
-        running.heard.insert(name.clone(), now);
+        running.last_seen.insert(name.clone(), now);
         let older = running.sessions.insert(machine, session);
         let state = running.replica.state();
         let session_epoch = state.highest_epoch().0;
-        let desired = everything(&state, &name, held);
+        let desired = full_state(&state, &name, held);
         drop(state);
         if let Some(older) = older.filter(|older| *older != session) {
             self.close_session(older);
         }
-        self.send_down(session, Down::Welcome { session_epoch });
-        self.send_down(session, Down::Desired(Box::new(desired)));
+        self.send_to_agent(session, CoordinatorMessage::Welcome { session_epoch });
+        self.send_to_agent(session, CoordinatorMessage::Desired(Box::new(desired)));
     }
 
-    pub fn tell_agents(&mut self, m: usize, concerned: &Concerned) {
+    pub fn notify_agents(&mut self, m: usize, affected: &AffectedRuns) {
         let Some(running) = &self.members[m].running else {
             return;
         };
@@ -207,16 +234,19 @@ impl World {
             return;
         }
         let sessions = running.sessions.clone();
-        let messages = changes(&running.replica.state(), concerned);
+        let messages = desired_changes(&running.replica.state(), affected);
         for (machine, session) in sessions {
             if let Some(desired) = messages.get(&self.machines[machine].name()) {
-                self.send_down(session, Down::Desired(Box::new(desired.clone())));
+                self.send_to_agent(
+                    session,
+                    CoordinatorMessage::Desired(Box::new(desired.clone())),
+                );
             }
         }
     }
 
     /// A session has broken under a coordinator.
-    pub fn coordinator_loses_session(&mut self, m: usize, machine: usize, session: u64) {
+    pub fn handle_session_loss(&mut self, m: usize, machine: usize, session: u64) {
         let is_believed_dead = self.planted == Some(Defect::LostWithItsSession);
         let Some(running) = &mut self.members[m].running else {
             return;
@@ -225,20 +255,20 @@ impl World {
             return;
         }
         running.sessions.remove(&machine);
-        if is_believed_dead && self.members[m].leads() {
+        if is_believed_dead && self.members[m].is_leader() {
             let node = self.machines[machine].name();
-            self.as_leader(
+            self.propose_as_leader(
                 m,
                 Command::LoseNode(commands::LoseNode {
                     node,
                     silent_since_us: None,
                 }),
-                Asked::Nobody,
+                PendingRequest::Detached,
             );
         }
     }
 
-    pub fn look_at_leases(&mut self, m: usize) {
+    pub fn check_leases(&mut self, m: usize) {
         let now = self.instant();
         let wall_us = self.members[m].wall_us(self.now_us);
         let Some(running) = &self.members[m].running else {
@@ -253,17 +283,17 @@ impl World {
             silent_since_us: wall_us,
             lease: LEASE,
         };
-        let heard_at = |name: &NodeName| running.heard.get(name).copied();
-        let commands = due(&running.replica.state(), heard_at, &clock, wall_us);
+        let last_seen = |name: &NodeName| running.last_seen.get(name).copied();
+        let commands = due_commands(&running.replica.state(), last_seen, &clock, wall_us);
         for command in commands {
             let id = self.members[m].id;
-            let mut asked = Asked::Nobody;
+            let mut pending = PendingRequest::Detached;
             if let Command::LoseNode(commands::LoseNode { node, .. }) = &command {
                 let running = self.members[m].running.as_mut();
                 if !running.is_some_and(|running| running.being_lost.insert(node.clone())) {
                     continue;
                 }
-                asked = Asked::Loss(node.clone());
+                pending = PendingRequest::NodeLoss(node.clone());
                 let machine =
                     (0..self.machines.len()).find(|at| self.machines[*at].name() == *node);
                 let running = self.members[m].running.as_mut();
@@ -274,33 +304,33 @@ impl World {
                     self.close_session(session);
                 }
             }
-            self.say(|| format!("member {id} proposes {command:?}"));
-            self.as_leader(m, command, asked);
+            self.log_line(|| format!("member {id} proposes {command:?}"));
+            self.propose_as_leader(m, command, pending);
         }
     }
 
     /// Makes the group what the operator wants it to be, one change at a time.
-    pub fn look_at_members(&mut self, m: usize) {
+    pub fn reconcile_membership(&mut self, m: usize) {
         let Some(running) = &mut self.members[m].running else {
             return;
         };
-        let input = match next_step(&self.wanted, &running.replica.status()) {
+        let input = match next_step(&self.desired_members, &running.replica.status()) {
             None => return,
-            Some(Step::HandOver(to)) => Input::TransferLead { to },
-            Some(Step::Change(change)) => {
+            Some(MembershipStep::TransferLeadership(to)) => Input::TransferLeader { to },
+            Some(MembershipStep::Change(change)) => {
                 running.next_token += 1;
                 let token = running.next_token;
-                running.asked.insert(token, Asked::Nobody);
+                running.pending.insert(token, PendingRequest::Detached);
                 Input::ChangeMembership { token, change }
             }
         };
         self.feed(m, input);
-        self.pump(m);
+        self.process_effects(m);
     }
 
     /// Whether the group is what the operator wants it to be, as its leader sees it.
-    pub fn is_group_whole(&self) -> bool {
-        let running = self.members.iter().filter(|member| member.leads());
+    pub fn is_membership_converged(&self) -> bool {
+        let running = self.members.iter().filter(|member| member.is_leader());
         let leader = running
             .filter_map(|member| member.running.as_ref())
             .max_by_key(|running| running.replica.term());
@@ -308,7 +338,7 @@ impl World {
             let members = leader.replica.status().members;
             let voters = members.iter().filter(|one| one.is_voter);
             let voters: BTreeSet<u64> = voters.map(|one| one.id).collect();
-            voters == self.wanted && members.len() == voters.len()
+            voters == self.desired_members && members.len() == voters.len()
         })
     }
 
@@ -321,20 +351,20 @@ impl World {
         if running.is_exporting || state.outbox().is_empty() {
             return;
         }
-        let records = state.outbox().iter().take(EXPORTED_AT_ONCE);
-        let through = self.books.export(records, self.planted);
+        let records = state.outbox().iter().take(EXPORT_BATCH_SIZE);
+        let through = self.ledger.export(records, self.planted);
         drop(state);
         running.is_exporting = true;
-        self.as_leader(
+        self.propose_as_leader(
             m,
             Command::AcknowledgeOutbox(commands::AcknowledgeOutbox { through }),
-            Asked::Books,
+            PendingRequest::Export,
         );
     }
 
     /// Plans when the state has changed or the plan before said to look again.
     pub fn plan(&mut self, m: usize) {
-        if !self.members[m].leads() {
+        if !self.members[m].is_leader() {
             return;
         }
         let wall_us = self.members[m].wall_us(self.now_us);
@@ -344,9 +374,9 @@ impl World {
         };
         let index = running.replica.state().index();
         let is_due = running.plan_at_us.is_some_and(|at_us| at_us <= now_us);
-        let is_put_off = running.plan_at_us.is_some_and(|at_us| at_us > now_us)
+        let is_deferred = running.plan_at_us.is_some_and(|at_us| at_us > now_us)
             && running.planned_index == index;
-        if running.plans_under_way > 0 || is_put_off || (running.planned_index == index && !is_due)
+        if running.plans_in_flight > 0 || is_deferred || (running.planned_index == index && !is_due)
         {
             return;
         }
@@ -354,20 +384,20 @@ impl World {
         let wall_us = wall_us.max(state.time_us());
         let is_time_due = state.next_due_us().is_some_and(|due_us| due_us <= wall_us);
         let planted = self.planted;
-        let in_the_way = planted.map_or_else(Vec::new, |planted| planted.in_the_way(&state));
-        let plan = if in_the_way.is_empty() {
+        let bypasses = planted.map_or_else(Vec::new, |planted| planted.bypass_commands(&state));
+        let plan = if bypasses.is_empty() {
             running.planner.plan(&state, wall_us)
         } else {
-            plan_without(&state, &in_the_way, wall_us)
+            plan_with_bypasses(&state, &bypasses, wall_us)
         };
-        let next_us = [plan.again_at_us, state.next_due_us()]
+        let next_us = [plan.replan_at_us, state.next_due_us()]
             .into_iter()
             .flatten()
             .min();
         drop(state);
         running.planned_index = index;
         running.plan_at_us =
-            next_us.map(|at_us| now_us + at_us.saturating_sub(wall_us).max(REFUSED_AGAIN_US));
+            next_us.map(|at_us| now_us + at_us.saturating_sub(wall_us).max(REPLAN_DELAY_US));
         let mut commands = Vec::new();
         if is_time_due {
             commands.push(Command::Tick);
@@ -382,21 +412,21 @@ impl World {
                 preemptions: plan.preemptions,
             }));
         }
-        running.plans_under_way += commands.len() as u32;
-        let in_the_way = in_the_way.into_iter().filter(|_| !commands.is_empty());
-        let (lifted, restored): (Vec<Command>, Vec<Command>) = in_the_way.unzip();
+        running.plans_in_flight += commands.len() as u32;
+        let bypasses = bypasses.into_iter().filter(|_| !commands.is_empty());
+        let (lifted, restored): (Vec<Command>, Vec<Command>) = bypasses.unzip();
         for command in lifted {
-            self.as_leader(m, command, Asked::Nobody);
+            self.propose_as_leader(m, command, PendingRequest::Detached);
         }
         for command in commands {
-            self.as_leader(m, command, Asked::Plan);
+            self.propose_as_leader(m, command, PendingRequest::Plan);
         }
         for command in restored {
-            self.as_leader(m, command, Asked::Nobody);
+            self.propose_as_leader(m, command, PendingRequest::Detached);
         }
     }
 
-    pub fn member_is_asked(&mut self, m: usize, call: usize, request: Request) {
+    pub fn handle_user_request(&mut self, m: usize, call: usize, request: Request) {
         let attempt = request.attempt;
         if self.members[m].running.is_none() {
             return;
@@ -409,11 +439,17 @@ impl World {
                     let team = spec.tags.entry("team".to_owned());
                     team.or_insert_with(|| "unknown".to_owned());
                 }
-                let asked = Asked::User { call, attempt };
-                self.propose(m, "user:ana".to_owned(), Some(request.key), *command, asked);
+                let pending = PendingRequest::User { call, attempt };
+                self.propose(
+                    m,
+                    "user:ana".to_owned(),
+                    Some(request.key),
+                    *command,
+                    pending,
+                );
             }
             None if self.planted == Some(Defect::StaleRead) => {
-                self.answer_read(m, call, &request);
+                self.serve_read(m, call, &request);
             }
             None => {
                 let Some(running) = &mut self.members[m].running else {
@@ -421,20 +457,20 @@ impl World {
                 };
                 running.next_token += 1;
                 let token = running.next_token;
-                let asked = Asked::Read {
+                let pending = PendingRequest::Read {
                     call,
                     attempt,
                     request,
                 };
-                running.asked.insert(token, asked);
+                running.pending.insert(token, pending);
                 self.feed(m, Input::Read(token));
-                self.pump(m);
+                self.process_effects(m);
             }
         }
         self.plan(m);
     }
 
-    pub fn answer_reads(&mut self, m: usize, applied_index: u64) {
+    pub fn serve_ready_reads(&mut self, m: usize, applied_index: u64) {
         let Some(running) = &mut self.members[m].running else {
             return;
         };
@@ -445,15 +481,15 @@ impl World {
         let ready: Vec<(u64, u64)> = ready;
         for (token, _) in ready {
             let running = self.members[m].running.as_mut();
-            let asked = running.and_then(|running| running.asked.remove(&token));
-            if let Some(Asked::Read { call, request, .. }) = asked {
-                self.answer_read(m, call, &request);
+            let pending = running.and_then(|running| running.pending.remove(&token));
+            if let Some(PendingRequest::Read { call, request, .. }) = pending {
+                self.serve_read(m, call, &request);
             }
         }
     }
 
     /// I12: a read sees everything that was acknowledged before it was asked.
-    fn answer_read(&mut self, m: usize, call: usize, request: &Request) {
+    fn serve_read(&mut self, m: usize, call: usize, request: &Request) {
         let Some(running) = &self.members[m].running else {
             return;
         };
@@ -463,24 +499,24 @@ impl World {
             .iter()
             .find(|run| !state.runs().contains_key(run));
         if let Some(run) = unseen {
-            let seen = format!(
+            let violation = format!(
                 "member {} reads, and does not know of {run}",
                 self.members[m].id
             );
-            self.judge.blame(self.now_us, "I12", seen);
+            self.oracle.record_violation(self.now_us, "I12", violation);
         }
         drop(state);
-        self.answer_user(m, call, request.attempt, Answer::Done(Vec::new()));
+        self.respond_to_user(m, call, request.attempt, Response::Applied(Vec::new()));
     }
 
-    fn answer_user(&mut self, m: usize, call: usize, attempt: u32, answer: Answer) {
-        if let Some(way_us) = self.way_us(Party::Member(m), Party::Users) {
-            self.after(
-                way_us,
-                Happening::Answer {
+    fn respond_to_user(&mut self, m: usize, call: usize, attempt: u32, response: Response) {
+        if let Some(latency_us) = self.link_delay_us(Endpoint::Member(m), Endpoint::Users) {
+            self.schedule(
+                latency_us,
+                SimEvent::Response {
                     call,
                     attempt,
-                    answer,
+                    response,
                 },
             );
         }
@@ -488,9 +524,9 @@ impl World {
 }
 
 /// A plan for a state where all of this is lifted: a planted defect.
-fn plan_without(state: &State, in_the_way: &[(Command, Command)], now_us: u64) -> Plan {
+fn plan_with_bypasses(state: &State, bypasses: &[(Command, Command)], now_us: u64) -> Plan {
     let mut state = state.clone();
-    for (lifted, _) in in_the_way {
+    for (lifted, _) in bypasses {
         let entry = Entry {
             stamp_us: now_us,
             actor: "leader".to_owned(),

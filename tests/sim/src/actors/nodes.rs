@@ -4,18 +4,21 @@
 //! before it acts, and a process goes on when its agent dies.
 
 use crate::Defect;
-use crate::network::Party;
+use crate::network::Endpoint;
 use crate::state::coordinators::MemberEvent;
-use crate::state::nodes::{Down, MachineEvent, Process, Record, Session, Speaking, Up};
+use crate::state::nodes::{
+    AgentConnection, AgentMessage, AssignmentRecord, CoordinatorMessage, MachineEvent, Process,
+    Session,
+};
 use crate::timing::LEASE;
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 use agent_core::{Action, Core, Exit, Key, Now, Observation, Signal};
 use platform_spec::DeviceId;
 
 /// A stream on which nothing is heard for so long is dead: the keep-alive of the real session.
-const SILENCE_US: u64 = 10_000_000;
+const SESSION_TIMEOUT_US: u64 = 10_000_000;
 const WELCOME_TIMEOUT_US: u64 = 5_000_000;
-const PAUSE_US: u64 = 100_000;
+const RECONNECT_DELAY_US: u64 = 100_000;
 
 impl World {
     pub fn start_agent(&mut self, a: usize) {
@@ -23,18 +26,18 @@ impl World {
         if machine.core.is_some() {
             return;
         }
-        machine.life += 1;
+        machine.incarnation += 1;
         machine.session = None;
         machine.wake_us = None;
         machine.preparing.clear();
         let now = machine.now(self.now_us);
-        let (epoch, lease) = machine.standing;
+        let (epoch, lease) = machine.epoch_and_lease;
         let mut core = Core::new(epoch, lease);
         let mut actions = Vec::new();
         for (key, record) in &machine.records {
             let process = machine.processes.get(key);
             let process = process.filter(|_| self.planted != Some(Defect::ForgetfulAgent));
-            let seen = match process {
+            let observation = match process {
                 Some(process) => Some(match &process.exit {
                     Some((exit, at)) => Observation::Ended {
                         exit: exit.clone(),
@@ -55,22 +58,27 @@ impl World {
                 }
                 None => None,
             };
-            actions.extend(core.adopt(record.assignment.clone(), seen, record.cause.clone(), now));
+            actions.extend(core.adopt(
+                record.assignment.clone(),
+                observation,
+                record.cause.clone(),
+                now,
+            ));
         }
         machine.core = Some(core);
-        self.agent_acts(a, actions);
-        self.agent_later(a, PAUSE_US, MachineEvent::Connect);
+        self.step_agent(a, actions);
+        self.schedule_agent_event(a, RECONNECT_DELAY_US, MachineEvent::Connect);
     }
 
-    fn agent_later(&mut self, a: usize, delay_us: u64, event: MachineEvent) {
-        let life = self.machines[a].life;
-        self.after(delay_us, Happening::Machine(a, life, event));
+    fn schedule_agent_event(&mut self, a: usize, delay_us: u64, event: MachineEvent) {
+        let incarnation = self.machines[a].incarnation;
+        self.schedule(delay_us, SimEvent::Machine(a, incarnation, event));
     }
 
     /// The agent is killed. What it started goes on.
     pub fn crash_agent(&mut self, a: usize) {
         self.machines[a].core = None;
-        self.sessions_break_at(Party::Machine(a));
+        self.close_sessions_of(Endpoint::Machine(a));
     }
 
     /// The node is switched off and on: nothing that ran there is left.
@@ -79,17 +87,17 @@ impl World {
         let machine = &mut self.machines[a];
         for (key, process) in &machine.processes {
             if process.exit.is_none() {
-                self.judge.ends(*key);
+                self.oracle.process_exited(*key);
             }
         }
         machine.processes.clear();
         machine.boot += 1;
         machine.booted_us = self.now_us;
         machine.description.boot_id = format!("boot-{}", machine.boot);
-        machine.standing.1 = None;
+        machine.epoch_and_lease.1 = None;
     }
 
-    pub fn machine_event(&mut self, a: usize, event: MachineEvent) {
+    pub fn handle_machine_event(&mut self, a: usize, event: MachineEvent) {
         let machine = &mut self.machines[a];
         let now = machine.now(self.now_us);
         let Some(core) = &mut machine.core else {
@@ -117,7 +125,7 @@ impl World {
                     actions = core.observe(key, observation, now);
                 }
             }
-            MachineEvent::Began(key) => {
+            MachineEvent::Started(key) => {
                 let started = machine.processes.get(&key);
                 if let Some(process) = started.filter(|process| process.exit.is_none()) {
                     let observation = Observation::Running {
@@ -127,7 +135,7 @@ impl World {
                     actions = core.observe(key, observation, now);
                 }
             }
-            MachineEvent::Gone(key) => {
+            MachineEvent::Exited(key) => {
                 let exit = machine
                     .processes
                     .get(&key)
@@ -137,14 +145,14 @@ impl World {
                 }
             }
             MachineEvent::SessionGone(id) => {
-                let is_ours = |speaking: &Speaking| speaking.id == id;
+                let is_ours = |connection: &AgentConnection| connection.id == id;
                 if machine.session.as_ref().is_some_and(is_ours) {
                     machine.session = None;
-                    self.agent_later(a, PAUSE_US, MachineEvent::Connect);
+                    self.schedule_agent_event(a, RECONNECT_DELAY_US, MachineEvent::Connect);
                 }
             }
         }
-        self.agent_acts(a, actions);
+        self.step_agent(a, actions);
     }
 
     /// Asks the next coordinator for a session.
@@ -160,7 +168,7 @@ impl World {
         }
         let mut held = core.hello();
         if self.planted == Some(Defect::EndToldOnce) {
-            held.retain(|report| !machine.ends_told.contains(&report.key));
+            held.retain(|report| !machine.reported_ends.contains(&report.key));
         }
         let held = held
             .into_iter()
@@ -168,68 +176,68 @@ impl World {
             .collect();
         let mut description = Box::new(machine.description.clone());
         if self.planted == Some(Defect::DeviceListedTwice) {
-            let mut again = description.devices[0].clone();
-            again.id = DeviceId(format!("{}-again", again.id).into());
-            description.devices.push(again);
+            let mut duplicate = description.devices[0].clone();
+            duplicate.id = DeviceId(format!("{}-again", duplicate.id).into());
+            description.devices.push(duplicate);
         }
         self.sessions_opened += 1;
         let id = self.sessions_opened;
-        machine.session = Some(Speaking {
+        machine.session = Some(AgentConnection {
             id,
             is_open: false,
             hello_boottime_us: machine.now(self.now_us).boottime_us,
-            heard_us: self.now_us,
-            beat_us: self.now_us,
+            last_received_us: self.now_us,
+            next_heartbeat_us: self.now_us,
         });
         self.sessions.insert(
             id,
             Session {
                 machine: a,
-                machine_life: machine.life,
+                machine_incarnation: machine.incarnation,
                 member,
-                member_life: self.members[member].life,
+                member_incarnation: self.members[member].incarnation,
                 is_broken: self.members[member].running.is_none(),
                 last_up_us: 0,
                 last_down_us: 0,
             },
         );
-        self.send_up(id, Up::Hello { description, held });
+        self.send_to_coordinator(id, AgentMessage::Hello { description, held });
     }
 
-    fn send_up(&mut self, id: u64, message: Up) {
-        if let Some(delay_us) = self.on_session(id, true) {
-            self.after(delay_us, Happening::Up(id, message));
+    fn send_to_coordinator(&mut self, id: u64, message: AgentMessage) {
+        if let Some(delay_us) = self.session_delay_us(id, true) {
+            self.schedule(delay_us, SimEvent::ToCoordinator(id, message));
         }
     }
 
-    pub fn send_down(&mut self, id: u64, message: Down) {
-        if let Some(delay_us) = self.on_session(id, false) {
-            self.after(delay_us, Happening::Down(id, message));
+    pub fn send_to_agent(&mut self, id: u64, message: CoordinatorMessage) {
+        if let Some(delay_us) = self.session_delay_us(id, false) {
+            self.schedule(delay_us, SimEvent::ToAgent(id, message));
         }
     }
 
     /// How long a message on a session takes, behind those before it. None gets through once one is lost.
-    fn on_session(&mut self, id: u64, is_up: bool) -> Option<u64> {
+    fn session_delay_us(&mut self, id: u64, to_coordinator: bool) -> Option<u64> {
         let session = self.sessions.get(&id)?;
-        let machine = Party::Machine(session.machine);
-        let member = Party::Member(session.member);
-        let way_us = if is_up {
-            self.way_us(machine, member)
+        let machine = Endpoint::Machine(session.machine);
+        let member = Endpoint::Member(session.member);
+        let latency_us = if to_coordinator {
+            self.link_delay_us(machine, member)
         } else {
-            self.way_us(member, machine)
+            self.link_delay_us(member, machine)
         };
         let now_us = self.now_us;
         let session = self.sessions.get_mut(&id)?;
-        let Some(way_us) = way_us.filter(|_| !session.is_broken) else {
+        let Some(latency_us) = latency_us.filter(|_| !session.is_broken) else {
             session.is_broken = true;
             return None;
         };
-        let last_us = if is_up {
+        let last_us = if to_coordinator {
             &mut session.last_up_us
         } else {
             &mut session.last_down_us
         };
-        *last_us = (now_us + way_us).max(*last_us + 1);
+        *last_us = (now_us + latency_us).max(*last_us + 1);
         Some(*last_us - now_us)
     }
 
@@ -239,32 +247,37 @@ impl World {
             return;
         };
         let (machine, member) = (session.machine, session.member);
-        if let Some(way_us) = self.way_us(Party::Member(member), Party::Machine(machine)) {
+        if let Some(latency_us) =
+            self.link_delay_us(Endpoint::Member(member), Endpoint::Machine(machine))
+        {
             let event = MachineEvent::SessionGone(id);
-            self.after(
-                way_us,
-                Happening::Machine(machine, session.machine_life, event),
+            self.schedule(
+                latency_us,
+                SimEvent::Machine(machine, session.machine_incarnation, event),
             );
         }
-        if let Some(way_us) = self.way_us(Party::Machine(machine), Party::Member(member)) {
+        if let Some(latency_us) =
+            self.link_delay_us(Endpoint::Machine(machine), Endpoint::Member(member))
+        {
             let event = MemberEvent::SessionGone {
                 machine,
                 session: id,
             };
-            self.after(
-                way_us,
-                Happening::Member(member, session.member_life, event),
+            self.schedule(
+                latency_us,
+                SimEvent::Member(member, session.member_incarnation, event),
             );
         }
     }
 
     /// A process is gone, and with it its ends of all streams.
-    pub fn sessions_break_at(&mut self, party: Party) {
+    pub fn close_sessions_of(&mut self, endpoint: Endpoint) {
         let gone: Vec<u64> = self
             .sessions
             .iter()
             .filter(|(_, session)| {
-                party == Party::Member(session.member) || party == Party::Machine(session.machine)
+                endpoint == Endpoint::Member(session.member)
+                    || endpoint == Endpoint::Machine(session.machine)
             })
             .map(|(id, _)| *id)
             .collect();
@@ -273,102 +286,102 @@ impl World {
         }
     }
 
-    pub fn hear_agent(&mut self, id: u64, message: Up) {
+    pub fn deliver_to_coordinator(&mut self, id: u64, message: AgentMessage) {
         let Some(session) = self.sessions.get(&id) else {
             return;
         };
         let (member, machine) = (session.member, session.machine);
-        if self.members[member].life == session.member_life
+        if self.members[member].incarnation == session.member_incarnation
             && self.members[member].running.is_some()
         {
-            self.coordinator_hears(member, id, machine, message);
+            self.handle_agent_message(member, id, machine, message);
         }
     }
 
-    pub fn hear_coordinator(&mut self, id: u64, message: Down) {
+    pub fn deliver_to_agent(&mut self, id: u64, message: CoordinatorMessage) {
         let Some(session) = self.sessions.get(&id) else {
             return;
         };
-        let (a, life) = (session.machine, session.machine_life);
+        let (a, incarnation) = (session.machine, session.machine_incarnation);
         let machine = &mut self.machines[a];
         let now = machine.now(self.now_us);
-        let (Some(core), Some(speaking)) = (&mut machine.core, &mut machine.session) else {
+        let (Some(core), Some(connection)) = (&mut machine.core, &mut machine.session) else {
             return;
         };
-        if machine.life != life || speaking.id != id {
+        if machine.incarnation != incarnation || connection.id != id {
             return;
         }
-        speaking.heard_us = self.now_us;
+        connection.last_received_us = self.now_us;
         let mut actions = Vec::new();
         let is_stale = match message {
-            Down::Welcome { session_epoch } => {
-                speaking.is_open = true;
+            CoordinatorMessage::Welcome { session_epoch } => {
+                connection.is_open = true;
                 let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(u64::MAX);
-                core.welcomed(session_epoch, lease_ms, speaking.hello_boottime_us)
+                core.on_welcome(session_epoch, lease_ms, connection.hello_boottime_us)
                     .is_err()
             }
-            Down::Desired(desired) => {
+            CoordinatorMessage::Desired(desired) => {
                 let desired = agent::wire::desired(*desired);
                 if self.planted == Some(Defect::StartedAgain) {
-                    let told = desired.upsert.iter().map(|assignment| assignment.key);
-                    let lives = |key: &Key| {
+                    let assigned = desired.upsert.iter().map(|assignment| assignment.key);
+                    let is_alive = |key: &Key| {
                         let process = machine.processes.get(key);
                         process.is_some_and(|process| process.exit.is_none())
                     };
-                    actions.extend(told.filter(lives).map(Action::Start));
+                    actions.extend(assigned.filter(is_alive).map(Action::Start));
                 }
-                match core.desired(desired, now) {
-                    Ok(owed) => {
-                        actions.extend(owed);
+                match core.apply_desired(desired, now) {
+                    Ok(new_actions) => {
+                        actions.extend(new_actions);
                         false
                     }
                     Err(_) => true,
                 }
             }
-            Down::Acknowledged(sequence) => {
-                core.acknowledged(sequence);
+            CoordinatorMessage::Acknowledged(sequence) => {
+                core.acknowledge(sequence);
                 false
             }
-            Down::LeaseRenewed { sent_boottime_us } => {
-                core.lease_renewed(sent_boottime_us);
+            CoordinatorMessage::LeaseRenewed { sent_boottime_us } => {
+                core.renew_lease(sent_boottime_us);
                 false
             }
         };
-        machine.standing = (core.session_epoch(), core.lease());
+        machine.epoch_and_lease = (core.session_epoch(), core.lease());
         if is_stale {
             machine.session = None;
             self.close_session(id);
-            self.agent_later(a, PAUSE_US, MachineEvent::Connect);
+            self.schedule_agent_event(a, RECONNECT_DELAY_US, MachineEvent::Connect);
         }
-        self.agent_acts(a, actions);
+        self.step_agent(a, actions);
     }
 
     /// Does what the core says, then what is due: heartbeats, reports, the next look.
-    fn agent_acts(&mut self, a: usize, mut actions: Vec<Action>) {
+    fn step_agent(&mut self, a: usize, mut actions: Vec<Action>) {
         let now = self.machines[a].now(self.now_us);
         let Some(core) = &mut self.machines[a].core else {
             return;
         };
         if self.planted == Some(Defect::UnfencedAgent) {
-            core.lease_renewed(now.boottime_us);
+            core.renew_lease(now.boottime_us);
         }
         actions.extend(core.tick(now));
         for action in actions {
-            self.agent_does(a, action);
+            self.execute_action(a, action);
         }
-        self.speak(a, now);
+        self.poll_session(a, now);
         let machine = &mut self.machines[a];
         let Some(core) = &machine.core else { return };
         let core_us = core.next_wake_us().map(|at_us| machine.virtual_us(at_us));
-        let session_us = machine.session.as_ref().map(|speaking| {
-            let limit_us = if speaking.is_open {
-                SILENCE_US
+        let session_us = machine.session.as_ref().map(|connection| {
+            let limit_us = if connection.is_open {
+                SESSION_TIMEOUT_US
             } else {
                 WELCOME_TIMEOUT_US
             };
-            let dead_us = speaking.heard_us + limit_us;
-            if speaking.is_open {
-                speaking.beat_us.min(dead_us)
+            let dead_us = connection.last_received_us + limit_us;
+            if connection.is_open {
+                connection.next_heartbeat_us.min(dead_us)
             } else {
                 dead_us
             }
@@ -380,61 +393,61 @@ impl World {
         let next_us = next_us.max(self.now_us + 1_000);
         if machine.wake_us.is_none_or(|wake_us| next_us < wake_us) {
             machine.wake_us = Some(next_us);
-            self.agent_later(a, next_us - self.now_us, MachineEvent::Wake);
+            self.schedule_agent_event(a, next_us - self.now_us, MachineEvent::Wake);
         }
     }
 
-    fn speak(&mut self, a: usize, now: Now) {
+    fn poll_session(&mut self, a: usize, now: Now) {
         let now_us = self.now_us;
         let machine = &mut self.machines[a];
-        let (Some(core), Some(speaking)) = (&mut machine.core, &mut machine.session) else {
+        let (Some(core), Some(connection)) = (&mut machine.core, &mut machine.session) else {
             return;
         };
-        let id = speaking.id;
-        let limit_us = if speaking.is_open {
-            SILENCE_US
+        let id = connection.id;
+        let limit_us = if connection.is_open {
+            SESSION_TIMEOUT_US
         } else {
             WELCOME_TIMEOUT_US
         };
-        if now_us >= speaking.heard_us + limit_us {
+        if now_us >= connection.last_received_us + limit_us {
             machine.session = None;
             self.close_session(id);
-            return self.agent_later(a, PAUSE_US, MachineEvent::Connect);
+            return self.schedule_agent_event(a, RECONNECT_DELAY_US, MachineEvent::Connect);
         }
-        if !speaking.is_open {
+        if !connection.is_open {
             return;
         }
         let mut messages = Vec::new();
-        if now_us >= speaking.beat_us {
-            let every_us = u64::try_from(LEASE.as_micros() / 6).unwrap_or(u64::MAX);
-            speaking.beat_us = now_us + every_us;
-            messages.push(Up::Heartbeat {
+        if now_us >= connection.next_heartbeat_us {
+            let interval_us = u64::try_from(LEASE.as_micros() / 6).unwrap_or(u64::MAX);
+            connection.next_heartbeat_us = now_us + interval_us;
+            messages.push(AgentMessage::Heartbeat {
                 sent_boottime_us: now.boottime_us,
             });
         }
         while let Some((sequence, mut reports)) = core.next_report(now) {
             if self.planted == Some(Defect::EndToldOnce) {
-                let ends_told = &mut machine.ends_told;
-                reports.retain(|report| report.end.is_none() || ends_told.insert(report.key));
+                let reported_ends = &mut machine.reported_ends;
+                reports.retain(|report| report.end.is_none() || reported_ends.insert(report.key));
             }
             let members = reports
                 .into_iter()
                 .map(|report| agent::wire::report(report, String::new()))
                 .collect();
-            messages.push(Up::Report { sequence, members });
+            messages.push(AgentMessage::Report { sequence, members });
         }
         for message in messages {
-            self.send_up(id, message);
+            self.send_to_coordinator(id, message);
         }
     }
 
-    fn agent_does(&mut self, a: usize, action: Action) {
+    fn execute_action(&mut self, a: usize, action: Action) {
         match action {
             Action::Prepare(key) => {
                 let machine = &mut self.machines[a];
                 let assignment = machine.core.as_ref().and_then(|core| core.assignment(key));
                 if let Some(assignment) = assignment.cloned() {
-                    let record = Record {
+                    let record = AssignmentRecord {
                         assignment,
                         cause: None,
                         boot: machine.boot,
@@ -444,7 +457,7 @@ impl World {
                 }
                 machine.preparing.insert(key);
                 let delay_us = self.random.u64(5_000..800_000);
-                self.agent_later(a, delay_us, MachineEvent::Prepared(key));
+                self.schedule_agent_event(a, delay_us, MachineEvent::Prepared(key));
             }
             Action::CancelPreparation(key) => {
                 self.machines[a].preparing.remove(&key);
@@ -465,7 +478,10 @@ impl World {
                 self.exit_after(a, key, delay_us, exit);
             }
             // Whatever is killed ends here.
-            Action::Warn { .. } | Action::Ended(_) | Action::Note(_) | Action::Examine(_) => {}
+            Action::Warn { .. }
+            | Action::Ended(_)
+            | Action::WriteNotice(_)
+            | Action::CheckHung(_) => {}
             Action::Retire(key) => {
                 let machine = &mut self.machines[a];
                 machine.records.remove(&key);
@@ -497,24 +513,24 @@ impl World {
         );
         let assignment = machine.core.as_ref().and_then(|core| core.assignment(key));
         let devices = assignment.map_or_else(Vec::new, |assignment| assignment.devices.clone());
-        self.judge.begins(self.now_us, key, a, devices);
-        self.agent_later(a, 1_000, MachineEvent::Began(key));
+        self.oracle.process_started(self.now_us, key, a, devices);
+        self.schedule_agent_event(a, 1_000, MachineEvent::Started(key));
         // Some outlive a lease, and nothing keeps whoever waits for the end.
-        let longest_us = match self.random.u8(0..4) {
+        let max_duration_us = match self.random.u8(0..4) {
             _ if self.has_healed => 2_000_000,
             0 => 40_000_000,
             _ => 8_000_000,
         };
-        let duration_us = self.random.u64(100_000..longest_us);
+        let duration_us = self.random.u64(100_000..max_duration_us);
         let code = i32::from(self.random.u8(0..10) == 0);
         self.exit_after(a, key, duration_us, Exit::Exited { code });
     }
 
     fn exit_after(&mut self, machine: usize, key: Key, delay_us: u64, exit: Exit) {
         let boot = self.machines[machine].boot;
-        self.after(
+        self.schedule(
             delay_us,
-            Happening::Exit {
+            SimEvent::Exit {
                 machine,
                 boot,
                 key,
@@ -523,7 +539,7 @@ impl World {
         );
     }
 
-    pub fn process_ends(&mut self, a: usize, boot: u64, key: Key, exit: Exit) {
+    pub fn handle_process_exit(&mut self, a: usize, boot: u64, key: Key, exit: Exit) {
         let machine = &mut self.machines[a];
         let now = machine.now(self.now_us);
         let process = machine.processes.get_mut(&key);
@@ -533,7 +549,7 @@ impl World {
             return;
         };
         process.exit = Some((exit, now));
-        self.judge.ends(key);
-        self.agent_later(a, 100, MachineEvent::Gone(key));
+        self.oracle.process_exited(key);
+        self.schedule_agent_event(a, 100, MachineEvent::Exited(key));
     }
 }

@@ -2,9 +2,9 @@
 //! again with the same key when they are left without an answer.
 
 use crate::Defect;
-use crate::network::Party;
-use crate::state::users::{Answer, Call, Request};
-use crate::world::{Happening, World};
+use crate::network::Endpoint;
+use crate::state::users::{Call, Request, Response};
+use crate::world::{SimEvent, World};
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::nodes::{Node, NodeCondition};
@@ -12,8 +12,8 @@ use coordinator_core::state::Event;
 use coordinator_fixtures::{pool_name, tenant_name};
 use platform_spec::{Fault, NodeName, Policy, RunId, TenantName, WorkloadSpec};
 
-const PATIENCE_US: u64 = 3_000_000;
-const ASK_AGAIN_US: u64 = 150_000;
+const REQUEST_TIMEOUT_US: u64 = 3_000_000;
+const RETRY_DELAY_US: u64 = 150_000;
 const LARGE_MODEL_CAP_MIB: u64 = 40 * 1024;
 
 /// The rules of a house where everything goes fast, and no model may have a whole device.
@@ -50,9 +50,9 @@ fn budget(tenant: TenantName) -> Command {
 }
 
 /// What gives runs something back that a fault of a node keeps from them.
-fn mended(node: &Node) -> Option<Command> {
+fn clear_fault_command(node: &Node) -> Option<Command> {
     let name = node.description.name.clone();
-    let known = node.faults.iter().find(|known| known.withholds())?;
+    let known = node.faults.iter().find(|known| known.blocks_placement())?;
     Some(match &known.fault.device {
         Some(device) => Command::ReleaseDevice(commands::ReleaseDevice {
             node: name,
@@ -74,19 +74,19 @@ fn inadmissible(command: &Command, policy: &Policy) -> Option<&'static str> {
     if spec.tags.is_empty() {
         return Some("without its cost tag");
     }
-    let asked_mib = spec.gpu_memory_mib.unwrap_or(0);
-    (has_cap && asked_mib > LARGE_MODEL_CAP_MIB).then_some("above its model's cap")
+    let requested_mib = spec.gpu_memory_mib.unwrap_or(0);
+    (has_cap && requested_mib > LARGE_MODEL_CAP_MIB).then_some("above its model's cap")
 }
 
 impl World {
     /// Something new is asked for; after the faults only what lets everything end.
-    pub fn users_ask(&mut self) {
+    pub fn step_users(&mut self) {
         let (command, next_us) = if self.has_healed {
-            (self.relieve(), 300_000)
+            (self.next_unblocking_command(), 300_000)
         } else {
-            (self.wish(), self.random.u64(100_000..1_500_000))
+            (self.random_command(), self.random.u64(100_000..1_500_000))
         };
-        self.after(next_us, Happening::Users);
+        self.schedule(next_us, SimEvent::Users);
         match command {
             Some(command) => self.call(Some(command)),
             None if !self.has_healed => self.call(None),
@@ -98,24 +98,24 @@ impl World {
         let member = self.random.usize(0..self.members.len());
         let must_see = match command {
             Some(_) => Vec::new(),
-            None => self.judge.told_of().collect(),
+            None => self.oracle.acknowledged_runs().collect(),
         };
         let inadmissible = command
             .as_ref()
-            .and_then(|command| inadmissible(command, self.judge.reference.policy()));
+            .and_then(|command| inadmissible(command, self.oracle.reference.policy()));
         self.calls.push(Call {
             command,
             must_see,
             attempt: 0,
             member,
-            is_over: false,
+            is_complete: false,
             inadmissible,
         });
         self.try_call(self.calls.len() - 1);
     }
 
     /// What somebody wants now; `None`: to read.
-    fn wish(&mut self) -> Option<Command> {
+    fn random_command(&mut self) -> Option<Command> {
         let node = self.random.usize(0..self.machines.len());
         let node = self.machines[node].name();
         let tenants = ["default", "nlp", "vision"];
@@ -133,9 +133,9 @@ impl World {
         }
         match self.random.u8(0..100) {
             0..68 => Some(self.submit(tenant_name(tenant))),
-            68..70 => Some(self.faults_of(node)),
+            68..70 => Some(self.random_fault_report(node)),
             70..78 => {
-                let runs: Vec<RunId> = self.judge.reference.live().iter().copied().collect();
+                let runs: Vec<RunId> = self.oracle.reference.live().iter().copied().collect();
                 let run = *runs.get(self.random.usize(0..runs.len().max(1)))?;
                 Some(Command::Cancel(commands::Cancel { run, reason: None }))
             }
@@ -158,7 +158,7 @@ impl World {
     }
 
     /// What an agent tells of its node: something for good, something for a while, or nothing any more.
-    fn faults_of(&mut self, node: NodeName) -> Command {
+    fn random_fault_report(&mut self, node: NodeName) -> Command {
         let names = ["xid-143", "off-platform", "disk-full"];
         let name = names[self.random.usize(0..names.len())];
         let index = self.random.u32(0..4);
@@ -213,20 +213,20 @@ impl World {
 
     /// What keeps runs from ever starting is taken back, one thing after another: nodes withdrawn,
     /// quotas and budgets.
-    fn relieve(&self) -> Option<Command> {
-        let state = &self.judge.reference;
+    fn next_unblocking_command(&self) -> Option<Command> {
+        let state = &self.oracle.reference;
         let mut nodes = state.nodes().values();
-        let withdrawn = nodes.find(|node| {
+        let cordoned = nodes.find(|node| {
             matches!(
                 node.condition,
                 NodeCondition::Cordoned { .. } | NodeCondition::Draining { .. }
             )
         });
-        if let Some(node) = withdrawn {
+        if let Some(node) = cordoned {
             let node = node.description.name.clone();
             return Some(Command::Uncordon(commands::Uncordon { node }));
         }
-        if let Some(command) = state.nodes().values().find_map(mended) {
+        if let Some(command) = state.nodes().values().find_map(clear_fault_command) {
             return Some(command);
         }
         if let Some(account) = state.budgets().next() {
@@ -235,7 +235,7 @@ impl World {
         }
         let pool = pool_name("default");
         let mut tenants = state.tenants().values();
-        let tenant = tenants.find(|tenant| tenant.line((&pool).into()).is_some())?;
+        let tenant = tenants.find(|tenant| tenant.quota((&pool).into()).is_some())?;
         Some(Command::SetQuota(QuotaChange {
             gpu_milli: None,
             ..coordinator_fixtures::quota(tenant.name.as_str(), 0, None, None)
@@ -243,24 +243,27 @@ impl World {
     }
 
     fn try_call(&mut self, call: usize) {
-        let wish = &mut self.calls[call];
-        wish.attempt += 1;
-        let (attempt, member) = (wish.attempt, wish.member);
+        let pending = &mut self.calls[call];
+        pending.attempt += 1;
+        let (attempt, member) = (pending.attempt, pending.member);
         let key = match self.planted {
             Some(Defect::NewKeyForRetry) => format!("call-{call}-{attempt}"),
             _ => format!("call-{call}"),
         };
         let request = Request {
-            command: wish.command.clone().map(Box::new),
+            command: pending.command.clone().map(Box::new),
             key,
             attempt,
-            must_see: wish.must_see.clone(),
+            must_see: pending.must_see.clone(),
         };
-        self.after(PATIENCE_US, Happening::Impatience { call, attempt });
-        if let Some(way_us) = self.way_us(Party::Users, Party::Member(member)) {
-            self.after(
-                way_us,
-                Happening::Call {
+        self.schedule(
+            REQUEST_TIMEOUT_US,
+            SimEvent::RequestTimeout { call, attempt },
+        );
+        if let Some(latency_us) = self.link_delay_us(Endpoint::Users, Endpoint::Member(member)) {
+            self.schedule(
+                latency_us,
+                SimEvent::Call {
                     member,
                     call,
                     request,
@@ -269,58 +272,58 @@ impl World {
         }
     }
 
-    pub fn user_is_answered(&mut self, call: usize, attempt: u32, answer: Answer) {
+    pub fn handle_user_response(&mut self, call: usize, attempt: u32, response: Response) {
         let members = self.members.len();
-        let wish = &mut self.calls[call];
+        let pending = &mut self.calls[call];
         // Also a late answer to an earlier try is an answer.
-        if wish.is_over {
+        if pending.is_complete {
             return;
         }
-        match answer {
-            Answer::Done(events) => {
-                wish.is_over = true;
+        match response {
+            Response::Applied(events) => {
+                pending.is_complete = true;
                 let run = events.iter().find_map(|event| match event {
                     Event::RunQueued { run, .. } | Event::RunHeld { run, .. } => Some(*run),
                     _ => None,
                 });
-                if let (Some(run), Some(reason)) = (run, wish.inadmissible) {
-                    let seen = format!("{run} was accepted {reason}");
-                    return self.judge.blame(self.now_us, "I13", seen);
+                if let (Some(run), Some(reason)) = (run, pending.inadmissible) {
+                    let violation = format!("{run} was accepted {reason}");
+                    return self.oracle.record_violation(self.now_us, "I13", violation);
                 }
-                if let Some(run) = run.filter(|_| wish.is_submit()) {
+                if let Some(run) = run.filter(|_| pending.is_submit()) {
                     let name = format!("call-{call}");
-                    self.judge.told(self.now_us, &name, run);
+                    self.oracle.record_acknowledgement(self.now_us, &name, run);
                 }
             }
-            Answer::NotDone { leader } if attempt == wish.attempt => {
+            Response::NotApplied { leader } if attempt == pending.attempt => {
                 let leader = leader.and_then(|id| self.position(id));
-                let wish = &mut self.calls[call];
-                wish.member = match leader {
+                let pending = &mut self.calls[call];
+                pending.member = match leader {
                     Some(leader) if self.random.u8(0..4) > 0 => leader,
-                    _ => (wish.member + 1) % members,
+                    _ => (pending.member + 1) % members,
                 };
-                let next = wish.attempt;
+                let next = pending.attempt;
                 // The same patience, cut short.
-                self.after(
-                    ASK_AGAIN_US,
-                    Happening::Impatience {
+                self.schedule(
+                    RETRY_DELAY_US,
+                    SimEvent::RequestTimeout {
                         call,
                         attempt: next,
                     },
                 );
             }
-            Answer::NotDone { .. } | Answer::Unknown => {}
+            Response::NotApplied { .. } | Response::Unknown => {}
         }
     }
 
-    pub fn user_is_impatient(&mut self, call: usize, attempt: u32) {
+    pub fn handle_user_timeout(&mut self, call: usize, attempt: u32) {
         let members = self.members.len();
-        let wish = &mut self.calls[call];
-        if wish.is_over || wish.attempt != attempt {
+        let pending = &mut self.calls[call];
+        if pending.is_complete || pending.attempt != attempt {
             return;
         }
         if self.now_us.is_multiple_of(2) {
-            wish.member = (wish.member + 1) % members;
+            pending.member = (pending.member + 1) % members;
         }
         self.try_call(call);
     }

@@ -2,31 +2,31 @@
 //! (I12: a watch neither drops, repeats nor reorders).
 
 use crate::Defect;
-use crate::network::Party;
-use crate::state::watchers::Told;
-use crate::world::{Happening, World};
+use crate::network::Endpoint;
+use crate::state::watchers::WatchUpdate;
+use crate::world::{SimEvent, World};
 
 impl World {
     /// The watcher turns to a coordinator, the same or another.
     pub fn watch(&mut self) {
-        let again_us = self.random.u64(500_000..6_000_000);
-        self.after(again_us, Happening::Watch);
+        let reconnect_us = self.random.u64(500_000..6_000_000);
+        self.schedule(reconnect_us, SimEvent::Watch);
         let member = self.random.usize(0..self.members.len());
         let watcher = &mut self.watcher;
         watcher.session += 1;
         let (session, seen) = (watcher.session, watcher.seen);
-        if let Some(way_us) = self.way_us(Party::Users, Party::Member(member)) {
-            let happening = Happening::Watched {
+        if let Some(latency_us) = self.link_delay_us(Endpoint::Users, Endpoint::Member(member)) {
+            let event = SimEvent::WatchRequest {
                 member,
                 session,
                 seen,
             };
-            self.after(way_us, happening);
+            self.schedule(latency_us, event);
         }
     }
 
     /// A coordinator is asked for everything after a log index.
-    pub fn member_is_watched(&mut self, m: usize, session: u64, seen: u64) {
+    pub fn handle_watch_request(&mut self, m: usize, session: u64, seen: u64) {
         let planted = self.planted;
         let Some(running) = &mut self.members[m].running else {
             return;
@@ -36,56 +36,60 @@ impl World {
         } else {
             seen
         };
-        running.watched.watcher = Some((session, seen));
-        self.tell_watcher(m);
+        running.watch_buffer.watcher = Some((session, seen));
+        self.notify_watcher(m);
     }
 
     /// Sends on what has happened since.
-    pub fn tell_watcher(&mut self, m: usize) {
+    pub fn notify_watcher(&mut self, m: usize) {
         let Some(running) = &mut self.members[m].running else {
             return;
         };
         let applied_index = running.replica.applied_index();
-        let Some((session, news)) = running.watched.news(applied_index, self.planted) else {
+        let Some((session, updates)) = running
+            .watch_buffer
+            .take_updates(applied_index, self.planted)
+        else {
             return;
         };
-        for told in news {
-            let Some(way_us) = self.way_us(Party::Member(m), Party::Users) else {
+        for update in updates {
+            let Some(latency_us) = self.link_delay_us(Endpoint::Member(m), Endpoint::Users) else {
                 // The stream has broken, and this coordinator is not listened to any more.
                 if let Some(running) = &mut self.members[m].running {
-                    running.watched.watcher = None;
+                    running.watch_buffer.watcher = None;
                 }
                 return;
             };
             // In order, as on one connection.
-            self.watcher.heard_us = (self.now_us + way_us).max(self.watcher.heard_us + 1);
-            let delay_us = self.watcher.heard_us - self.now_us;
-            self.after(delay_us, Happening::Told { session, told });
+            self.watcher.last_delivery_us =
+                (self.now_us + latency_us).max(self.watcher.last_delivery_us + 1);
+            let delay_us = self.watcher.last_delivery_us - self.now_us;
+            self.schedule(delay_us, SimEvent::WatchUpdate { session, update });
         }
     }
 
     /// The watcher hears of something.
-    pub fn watcher_is_told(&mut self, session: u64, told: Told) {
+    pub fn handle_watch_update(&mut self, session: u64, update: WatchUpdate) {
         let watcher = &mut self.watcher;
         if session != watcher.session {
             return;
         }
-        let (index, events) = match told {
-            Told::ReadAnew(index) => {
+        let (index, events) = match update {
+            WatchUpdate::Resync(index) => {
                 watcher.seen = watcher.seen.max(index);
                 return;
             }
-            Told::Happened(index, events) => (index, events),
+            WatchUpdate::Events(index, events) => (index, events),
         };
-        let mut later = self.judge.history.range(watcher.seen + 1..);
+        let mut later = self.oracle.history.range(watcher.seen + 1..);
         let next = later.find(|(_, events)| !events.is_empty());
         if next != Some((&index, &events)) {
-            let due = next.map(|(index, _)| *index);
-            let seen = format!(
-                "a watcher who knows all up to {} is told of {index}, and not of {due:?}",
+            let expected = next.map(|(index, _)| *index);
+            let violation = format!(
+                "a watcher who knows all up to {} is told of {index}, and not of {expected:?}",
                 watcher.seen
             );
-            self.judge.blame(self.now_us, "I12", seen);
+            self.oracle.record_violation(self.now_us, "I12", violation);
         }
         self.watcher.seen = index;
     }

@@ -1,13 +1,13 @@
 //! The disk, memory and events of a simulated coordinator.
 
 use super::users::Request;
-use super::watchers::Watched;
+use super::watchers::WatchBuffer;
 use crate::disk::Disk;
 use crate::timing::{DISK_DELAY_US, EPOCH_US};
 use coordinator_replica::files::FileId;
 use coordinator_replica::{Effects, Input, Replica, Role};
 use coordinator_scheduler::Planner;
-use platform_spec::{MemberKey, NodeName};
+use platform_spec::{NodeName, RankKey};
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -16,11 +16,11 @@ use std::time::Instant;
 pub struct Member {
     pub id: u64,
     /// Counts its starts: what was meant for an earlier life does not reach a later one.
-    pub life: u64,
+    pub incarnation: u64,
     pub disk: Disk,
     /// Its file store, which survives restarts.
     pub files: BTreeSet<FileId>,
-    pub running: Option<Running>,
+    pub running: Option<MemberProcess>,
     /// How far its wall clock is off.
     pub clock_error_us: i64,
     /// The longest write.
@@ -30,34 +30,34 @@ pub struct Member {
     /// Its disk answers the next write with an error.
     pub fails_next_write: bool,
     /// Its disk takes nothing.
-    pub is_full: bool,
+    pub is_disk_full: bool,
 }
 
 /// What a coordinator's process holds in memory.
-pub struct Running {
+pub struct MemberProcess {
     pub replica: Replica,
     pub is_writing: bool,
     /// Effects that a full disk did not take.
-    pub owed: Option<Effects>,
+    pub blocked_effects: Option<Effects>,
     pub inbox: Vec<Input>,
-    pub asked: BTreeMap<u64, Asked>,
+    pub pending: BTreeMap<u64, PendingRequest>,
     /// Reads that may be answered once this index is applied.
     pub reads: Vec<(u64, u64)>,
     pub next_token: u64,
     pub stamp_us: u64,
     pub ticks: u64,
     pub leading_since: Option<Instant>,
-    pub heard: BTreeMap<NodeName, Instant>,
+    pub last_seen: BTreeMap<NodeName, Instant>,
     /// Nodes whose loss is proposed: none is greeted before that has come to something.
     pub being_lost: BTreeSet<NodeName>,
     /// Open sessions by machine.
     pub sessions: BTreeMap<usize, u64>,
     pub planner: Planner,
-    pub plans_under_way: u32,
+    pub plans_in_flight: u32,
     pub planned_index: u64,
     pub plan_at_us: Option<u64>,
     pub is_exporting: bool,
-    pub watched: Watched,
+    pub watch_buffer: WatchBuffer,
 }
 
 /// What happens to one coordinator.
@@ -80,7 +80,7 @@ pub enum MemberEvent {
 }
 
 /// Who waits for what was proposed.
-pub enum Asked {
+pub enum PendingRequest {
     User {
         call: usize,
         attempt: u32,
@@ -96,17 +96,17 @@ pub enum Asked {
     },
     Held {
         session: u64,
-        keys: Vec<MemberKey>,
+        keys: Vec<RankKey>,
     },
     Report {
         session: u64,
         sequence: u64,
     },
     Plan,
-    Books,
+    Export,
     /// A node is declared lost.
-    Loss(NodeName),
-    Nobody,
+    NodeLoss(NodeName),
+    Detached,
 }
 
 impl Member {
@@ -114,7 +114,7 @@ impl Member {
     pub fn new(id: u64, disk: Disk) -> Self {
         Self {
             id,
-            life: 0,
+            incarnation: 0,
             disk,
             files: BTreeSet::new(),
             running: None,
@@ -122,7 +122,7 @@ impl Member {
             disk_delay_us: DISK_DELAY_US,
             clock_stopped_us: None,
             fails_next_write: false,
-            is_full: false,
+            is_disk_full: false,
         }
     }
 
@@ -132,7 +132,7 @@ impl Member {
     }
 
     /// Whether it leads, as far as it knows.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.running
             .as_ref()
             .is_some_and(|running| running.replica.role() == Role::Leader)

@@ -1,6 +1,6 @@
 //! The kinds of injected faults.
 
-use crate::network::Party;
+use crate::network::Endpoint;
 
 /// Something that is broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -8,9 +8,9 @@ pub enum Fault {
     /// A coordinator was killed.
     MemberKilled(usize),
     /// Two parties hear each other no more, or only one of them.
-    Cut(Party, Party),
+    Partition(Endpoint, Endpoint),
     /// A coordinator or a node is cut off from every other coordinator, or can only listen.
-    Isolated(Party),
+    Isolated(Endpoint),
     /// A disk takes a hundred times as long.
     SlowDisk(usize),
     /// A disk fails the next write, which ends the process: nobody knows what it holds after that.
@@ -25,7 +25,7 @@ pub enum Fault {
     /// A wall clock stands still.
     ClockStopped(usize),
     /// A coordinator or an agent does nothing for a while, and does not know of it.
-    Stopped(Party),
+    Paused(Endpoint),
     /// An agent was killed, and what it started goes on.
     AgentKilled(usize),
     /// A node was switched off.
@@ -37,8 +37,8 @@ impl Fault {
     pub fn kind(self) -> &'static str {
         match self {
             Self::MemberKilled(_) => "coordinators killed",
-            Self::Cut(..) => "wires cut",
-            Self::Isolated(Party::Machine(_)) => "nodes cut off",
+            Self::Partition(..) => "wires cut",
+            Self::Isolated(Endpoint::Machine(_)) => "nodes cut off",
             Self::Isolated(_) => "coordinators cut off",
             Self::SlowDisk(_) => "disks slow",
             Self::DiskError(_) => "disk errors",
@@ -46,7 +46,7 @@ impl Fault {
             Self::DiskLost(_) => "disks lost",
             Self::ClockJumped(_) => "clocks jumped",
             Self::ClockStopped(_) => "clocks stopped",
-            Self::Stopped(_) => "processes stopped",
+            Self::Paused(_) => "processes stopped",
             Self::AgentKilled(_) => "agents killed",
             Self::Rebooted(_) => "nodes rebooted",
         }
@@ -55,18 +55,20 @@ impl Fault {
 
 impl Fault {
     /// Whom it meets.
-    pub fn parties(self) -> Vec<Party> {
+    pub fn endpoints(self) -> Vec<Endpoint> {
         match self {
-            Self::Cut(one, other) => vec![one, other],
-            Self::Isolated(party) | Self::Stopped(party) => vec![party],
+            Self::Partition(one, other) => vec![one, other],
+            Self::Isolated(endpoint) | Self::Paused(endpoint) => vec![endpoint],
             Self::MemberKilled(member)
             | Self::SlowDisk(member)
             | Self::DiskError(member)
             | Self::DiskFull(member)
             | Self::DiskLost(member)
             | Self::ClockJumped(member)
-            | Self::ClockStopped(member) => vec![Party::Member(member)],
-            Self::AgentKilled(machine) | Self::Rebooted(machine) => vec![Party::Machine(machine)],
+            | Self::ClockStopped(member) => vec![Endpoint::Member(member)],
+            Self::AgentKilled(machine) | Self::Rebooted(machine) => {
+                vec![Endpoint::Machine(machine)]
+            }
         }
     }
 }

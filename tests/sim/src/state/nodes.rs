@@ -13,33 +13,33 @@ pub struct Machine {
     pub boot: u64,
     pub booted_us: u64,
     /// Counts the starts of its agent.
-    pub life: u64,
+    pub incarnation: u64,
     /// The agent, while it lives.
     pub core: Option<Core>,
     /// Opened or asked for.
-    pub session: Option<Speaking>,
+    pub session: Option<AgentConnection>,
     /// Asked next.
     pub next_member: usize,
     pub wake_us: Option<u64>,
     pub preparing: BTreeSet<Key>,
     /// On disk: what it was given, and its standing with the coordinator.
-    pub records: BTreeMap<Key, Record>,
-    pub standing: (u64, Option<Lease>),
+    pub records: BTreeMap<Key, AssignmentRecord>,
+    pub epoch_and_lease: (u64, Option<Lease>),
     pub processes: BTreeMap<Key, Process>,
     /// What a planted defect tells of no more.
-    pub ends_told: BTreeSet<Key>,
+    pub reported_ends: BTreeSet<Key>,
 }
 
-pub struct Speaking {
+pub struct AgentConnection {
     pub id: u64,
     pub is_open: bool,
     pub hello_boottime_us: u64,
-    pub heard_us: u64,
-    pub beat_us: u64,
+    pub last_received_us: u64,
+    pub next_heartbeat_us: u64,
 }
 
 #[derive(Clone)]
-pub struct Record {
+pub struct AssignmentRecord {
     pub assignment: Assignment,
     pub cause: Option<StopCause>,
     pub boot: u64,
@@ -55,9 +55,9 @@ pub struct Process {
 /// A stream between an agent and a coordinator: in order, and gone whole once something is lost.
 pub struct Session {
     pub machine: usize,
-    pub machine_life: u64,
+    pub machine_incarnation: u64,
     pub member: usize,
-    pub member_life: u64,
+    pub member_incarnation: u64,
     pub is_broken: bool,
     pub last_up_us: u64,
     pub last_down_us: u64,
@@ -65,7 +65,7 @@ pub struct Session {
 
 /// From an agent.
 #[derive(Debug)]
-pub enum Up {
+pub enum AgentMessage {
     Hello {
         description: Box<NodeDescription>,
         held: Vec<wire::MemberReport>,
@@ -81,7 +81,7 @@ pub enum Up {
 
 /// To an agent.
 #[derive(Debug)]
-pub enum Down {
+pub enum CoordinatorMessage {
     Welcome { session_epoch: u64 },
     Desired(Box<wire::Desired>),
     Acknowledged(u64),
@@ -94,8 +94,8 @@ pub enum MachineEvent {
     Wake,
     Connect,
     Prepared(Key),
-    Began(Key),
-    Gone(Key),
+    Started(Key),
+    Exited(Key),
     SessionGone(u64),
 }
 
@@ -106,16 +106,16 @@ impl Machine {
             description: coordinator_fixtures::describe(&name, "default", "4xA100-80G"),
             boot: 1,
             booted_us: 0,
-            life: 0,
+            incarnation: 0,
             core: None,
             session: None,
             next_member: number,
             wake_us: None,
             preparing: BTreeSet::new(),
             records: BTreeMap::new(),
-            standing: (0, None),
+            epoch_and_lease: (0, None),
             processes: BTreeMap::new(),
-            ends_told: BTreeSet::new(),
+            reported_ends: BTreeSet::new(),
         }
     }
 

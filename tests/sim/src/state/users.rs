@@ -11,7 +11,7 @@ pub struct Call {
     pub must_see: Vec<RunId>,
     pub attempt: u32,
     pub member: usize,
-    pub is_over: bool,
+    pub is_complete: bool,
     /// Why no coordinator may accept it, if none may.
     pub inadmissible: Option<&'static str>,
 }
@@ -29,10 +29,10 @@ pub struct Request {
 
 /// What the user hears.
 #[derive(Debug)]
-pub enum Answer {
-    Done(Vec<Event>),
+pub enum Response {
+    Applied(Vec<Event>),
     /// Surely not done, and who may know better.
-    NotDone {
+    NotApplied {
         leader: Option<u64>,
     },
     /// Perhaps done.

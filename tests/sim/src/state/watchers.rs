@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 /// Commands whose events a coordinator keeps for whoever comes back. Fewer than lie between two
 /// snapshots, so that some watchers must read anew.
-const EVENTS_KEPT: usize = 48;
+const WATCH_BUFFER_SIZE: usize = 48;
 
 /// Somebody who watches.
 #[derive(Debug, Default)]
@@ -16,12 +16,12 @@ pub struct Watcher {
     pub session: u64,
     /// Everything up to this log index is known.
     pub seen: u64,
-    pub heard_us: u64,
+    pub last_delivery_us: u64,
 }
 
 /// What a coordinator keeps for watchers.
 #[derive(Debug, Default)]
-pub struct Watched {
+pub struct WatchBuffer {
     /// Session, and up to where it was told.
     pub watcher: Option<(u64, u64)>,
     recent: VecDeque<(u64, Vec<Event>)>,
@@ -31,14 +31,14 @@ pub struct Watched {
 
 /// From a coordinator to whoever watches.
 #[derive(Debug)]
-pub enum Told {
+pub enum WatchUpdate {
     /// What came of one command.
-    Happened(u64, Vec<Event>),
+    Events(u64, Vec<Event>),
     /// Too much has happened since: look at everything as it is at this log index.
-    ReadAnew(u64),
+    Resync(u64),
 }
 
-impl Watched {
+impl WatchBuffer {
     /// Begins with a state as of this log index.
     pub fn since(index: u64) -> Self {
         Self {
@@ -59,7 +59,7 @@ impl Watched {
         let events = applied.iter().filter(|applied| !applied.events.is_empty());
         self.recent
             .extend(events.map(|applied| (applied.index, applied.events.clone())));
-        while self.recent.len() > EVENTS_KEPT
+        while self.recent.len() > WATCH_BUFFER_SIZE
             && let Some((index, _)) = self.recent.pop_front()
         {
             self.known_after = index;
@@ -67,22 +67,22 @@ impl Watched {
     }
 
     /// What the watcher has not been told yet.
-    pub fn news(
+    pub fn take_updates(
         &mut self,
         applied_index: u64,
         planted: Option<Defect>,
-    ) -> Option<(u64, Vec<Told>)> {
-        let (session, told) = self.watcher.as_mut()?;
-        let before = *told;
+    ) -> Option<(u64, Vec<WatchUpdate>)> {
+        let (session, sent_index) = self.watcher.as_mut()?;
+        let before = *sent_index;
         // A coordinator that lags knows less than whoever comes from another.
         if applied_index > before || planted == Some(Defect::WatchRepeats) {
-            *told = applied_index;
+            *sent_index = applied_index;
         }
         if before < self.known_after {
-            return Some((*session, vec![Told::ReadAnew(applied_index)]));
+            return Some((*session, vec![WatchUpdate::Resync(applied_index)]));
         }
-        let news = self.recent.iter().filter(|(index, _)| *index > before);
-        let news = news.map(|(index, events)| Told::Happened(*index, events.clone()));
-        Some((*session, news.collect()))
+        let updates = self.recent.iter().filter(|(index, _)| *index > before);
+        let updates = updates.map(|(index, events)| WatchUpdate::Events(*index, events.clone()));
+        Some((*session, updates.collect()))
     }
 }

@@ -2,31 +2,38 @@
 
 use super::*;
 use crate::container::spec;
-use crate::container::spec::Prepared;
-use crate::daemon::capabilities::Ability;
+use crate::container::spec::PreparedImage;
+use crate::daemon::capabilities::Capabilities;
 
 /// Of a run that sets these itself, in a container of such an image.
-fn variables(prepared: Prepared, own: &[(&str, &str)]) -> BTreeMap<String, String> {
+fn variables(prepared: PreparedImage, overrides: &[(&str, &str)]) -> BTreeMap<String, String> {
     let folder = tempfile::tempdir().unwrap();
     let (context, _events) = context(folder.path(), Binds::default());
     let mut attempt = attempt(folder.path(), 1, BUSYBOX, &["true"]);
     fs::create_dir_all(attempt.work()).unwrap();
-    let own = own
+    let overrides = overrides
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    attempt.assignment.workload.environment.extend(own);
-    let place = Place::new(folder.path(), "rig");
-    let body = spec::container(&attempt, prepared, &context, &place, &Ability::default(), 0);
+    attempt.assignment.workload.environment.extend(overrides);
+    let owner = Owner::new(folder.path(), "rig");
+    let body = spec::container(
+        &attempt,
+        prepared,
+        &context,
+        &owner,
+        &Capabilities::default(),
+        0,
+    );
     let variables = body.unwrap().env.unwrap().into_iter();
-    let parted = variables.map(|variable| {
+    let pairs = variables.map(|variable| {
         let (name, value) = variable.split_once('=').unwrap();
         (name.to_owned(), value.to_owned())
     });
-    parted.collect()
+    pairs.collect()
 }
 
-fn image(python_path: Option<&str>) -> Prepared {
-    Prepared {
+fn image(python_path: Option<&str>) -> PreparedImage {
+    PreparedImage {
         image: BUSYBOX.to_owned(),
         library_path: None,
         variables: python_path
@@ -37,14 +44,14 @@ fn image(python_path: Option<&str>) -> Prepared {
 }
 
 #[test]
-fn nobody_gets_more_of_a_node_by_asking_nvidias_runtime_for_it() {
-    let asked = [
+fn nvidia_variables_cannot_expose_extra_devices() {
+    let requested = [
         ("NVIDIA_VISIBLE_DEVICES", "all"),
         ("NVIDIA_MOFED", "enabled"),
         ("NVIDIA_NVSWITCH", "enabled"),
         ("NVIDIA_IMEX_CHANNELS", "0"),
     ];
-    let found = variables(image(None), &asked);
+    let found = variables(image(None), &requested);
     assert_eq!(found["NVIDIA_VISIBLE_DEVICES"], "void");
     for name in [
         "NVIDIA_GDRCOPY",
@@ -59,29 +66,29 @@ fn nobody_gets_more_of_a_node_by_asking_nvidias_runtime_for_it() {
 }
 
 #[test]
-fn modules_of_an_image_are_found_behind_the_sdk_unless_the_run_says_where_to_look() {
+fn image_pythonpath_follows_sdk_unless_run_overrides_it() {
     let megatron = Some("/opt/Megatron-LM");
-    let own = ("PYTHONPATH", "/platform/work/src");
-    for (of_image, of_run, expected) in [
+    let overrides = ("PYTHONPATH", "/platform/work/src");
+    for (image_path, run_path, expected) in [
         (None, None, ""),
         (Some(""), None, ""),
         (megatron, None, ":/opt/Megatron-LM"),
-        (None, Some(own), ":/platform/work/src"),
-        (megatron, Some(own), ":/platform/work/src"),
+        (None, Some(overrides), ":/platform/work/src"),
+        (megatron, Some(overrides), ":/platform/work/src"),
         (megatron, Some(("PYTHONPATH", "")), ""),
     ] {
-        let found = variables(image(of_image), of_run.as_slice());
+        let found = variables(image(image_path), run_path.as_slice());
         let expected = format!("/platform/sdk{expected}");
-        assert_eq!(found["PYTHONPATH"], expected, "{of_image:?} {of_run:?}");
+        assert_eq!(found["PYTHONPATH"], expected, "{image_path:?} {run_path:?}");
     }
 }
 
 #[test]
-fn whoever_has_no_network_is_told_how_to_get_one() {
+fn missing_network_includes_host_network_hint() {
     let folder = tempfile::tempdir().unwrap();
     let (context, _events) = context(folder.path(), Binds::default());
     let attempt = attempt(folder.path(), 1, BUSYBOX, &["true"]);
-    let told = spec::enforcement(&attempt.assignment, &context, &Ability::default());
-    let remedy = "(to share the node's: platform tenants allow TENANT host-network --reason TEXT)";
-    assert!(told.contains(remedy), "{told}");
+    let summary = spec::enforcement(&attempt.assignment, &context, &Capabilities::default());
+    let hint = "(to share the node's: platform tenants allow TENANT host-network --reason TEXT)";
+    assert!(summary.contains(hint), "{summary}");
 }

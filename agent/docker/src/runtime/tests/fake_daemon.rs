@@ -1,7 +1,7 @@
 //! An engine that answers as Docker's API reference says (<https://docs.docker.com/reference/api/engine/>), for what the
 //! engine at hand may not do.
 
-use crate::daemon::client::Engine;
+use crate::daemon::client::Daemon;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
@@ -16,69 +16,69 @@ use tempfile::TempDir;
 use tokio::net::UnixListener;
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) struct StandIn {
+pub(crate) struct FakeDaemon {
     folder: TempDir,
     /// Paths that were asked for, without the version of the API in front.
-    asked: Arc<Mutex<Vec<String>>>,
+    requests: Arc<Mutex<Vec<String>>>,
     _serving: AbortOnDropHandle<()>,
 }
 
-impl StandIn {
+impl FakeDaemon {
     /// One of this version of the API, with answers by path. What has none is not there.
-    pub(crate) fn start(version: &str, answers: &[(&str, Value)]) -> Self {
+    pub(crate) fn start(version: &str, responses: &[(&str, Value)]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(folder.path().join("docker.sock")).unwrap();
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let mut known = vec![(
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let mut routes = vec![(
             "/version".to_owned(),
             json!({"ApiVersion": version, "MinAPIVersion": "1.44"}),
         )];
-        let answers = answers.iter();
-        known.extend(answers.map(|(path, answer)| ((*path).to_owned(), answer.clone())));
-        let serving = tokio::spawn(serve(listener, Arc::new(known), Arc::clone(&asked)));
+        let responses = responses.iter();
+        routes.extend(responses.map(|(path, body)| ((*path).to_owned(), body.clone())));
+        let serving = tokio::spawn(serve(listener, Arc::new(routes), Arc::clone(&requests)));
         Self {
             folder,
-            asked,
+            requests,
             _serving: AbortOnDropHandle::new(serving),
         }
     }
 
-    pub(crate) async fn connect(&self, logins: Option<PathBuf>) -> Engine {
+    pub(crate) async fn connect(&self, logins: Option<PathBuf>) -> Daemon {
         let address = format!("unix://{}/docker.sock", self.folder.path().display());
-        Engine::connect_to(&address, logins).await.unwrap()
+        Daemon::connect_to(&address, logins).await.unwrap()
     }
 
-    pub(crate) fn asked(&self) -> Vec<String> {
-        self.asked.lock().unwrap().clone()
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
     }
 }
 
 async fn serve(
     listener: UnixListener,
-    known: Arc<Vec<(String, Value)>>,
-    asked: Arc<Mutex<Vec<String>>>,
+    routes: Arc<Vec<(String, Value)>>,
+    requests: Arc<Mutex<Vec<String>>>,
 ) {
     while let Ok((stream, _)) = listener.accept().await {
-        let (known, asked) = (Arc::clone(&known), Arc::clone(&asked));
-        let answer = service_fn(move |request: Request<Incoming>| {
+        let (routes, requests) = (Arc::clone(&routes), Arc::clone(&requests));
+        let service = service_fn(move |request: Request<Incoming>| {
             let path = request.uri().path();
             let bare = path
                 .strip_prefix("/v1.")
                 .and_then(|rest| rest.find('/').map(|at| &rest[at..]));
             let path = bare.unwrap_or(path).to_owned();
-            let found = known.iter().find(|(known, _)| *known == path);
-            let (status, answer) = match found {
-                Some((_, answer)) => (200, answer.clone()),
+            let found = routes.iter().find(|(routes, _)| *routes == path);
+            let (status, service) = match found {
+                Some((_, service)) => (200, service.clone()),
                 None => (404, json!({"message": format!("no {path}")})),
             };
-            asked.lock().unwrap().push(path);
+            requests.lock().unwrap().push(path);
             let response = Response::builder()
                 .status(status)
                 .header("content-type", "application/json")
-                .body(Full::new(Bytes::from(answer.to_string())));
+                .body(Full::new(Bytes::from(service.to_string())));
             async move { Ok::<_, Infallible>(response.unwrap()) }
         });
-        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
+        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn with_containerd() -> Value {
 }
 
 #[tokio::test]
-async fn an_image_that_was_built_here_is_asked_of_no_registry() {
+async fn locally_built_image_skips_registry_lookup() {
     const NAME: &str = "team/train:latest";
     let digest = |digit: &str| format!("sha256:{}", digit.repeat(64));
     let image = |pull: Option<Value>| {
@@ -106,30 +106,30 @@ async fn an_image_that_was_built_here_is_asked_of_no_registry() {
             "Identity": pull,
         })
     };
-    let strangers = json!({"Descriptor": {"digest": digest("b")}, "Platforms": []});
-    let asks = "/distribution/team/train:latest/json";
+    let remote_image = json!({"Descriptor": {"digest": digest("b")}, "Platforms": []});
+    let lookup_path = "/distribution/team/train:latest/json";
     let pulled = json!({"Pull": [{"Repository": "docker.io/team/train"}]});
     let built = json!({"Build": [{"Ref": "x", "CreatedAt": "2026-01-01T00:00:00Z"}]});
-    for (version, identity, is_pulled, has_moved) in [
+    for (version, identity, is_pulled, is_outdated) in [
         ("1.53", Some(built), false, false),
         ("1.53", Some(pulled), false, true),
         // Engines before 29.2 do not say where an image came from, and this agent knows what it has pulled.
         ("1.52", None, false, false),
         ("1.52", None, true, true),
     ] {
-        let answers = [
+        let responses = [
             ("/info", with_containerd()),
             ("/images/team/train:latest/json", image(identity.clone())),
-            (asks, strangers.clone()),
+            (lookup_path, remote_image.clone()),
         ];
-        let stand_in = StandIn::start(version, &answers);
-        let engine = stand_in.connect(None).await;
-        let known = engine.image(NAME).await.unwrap().unwrap();
-        let found = engine.has_moved(NAME, &known, is_pulled).await;
-        let is_asked = stand_in.asked().iter().any(|path| path == asks);
+        let fake = FakeDaemon::start(version, &responses);
+        let daemon = fake.connect(None).await;
+        let local = daemon.image(NAME).await.unwrap().unwrap();
+        let found = daemon.is_outdated(NAME, &local, is_pulled).await;
+        let was_queried = fake.requests().iter().any(|path| path == lookup_path);
         assert_eq!(
-            (found, is_asked),
-            (has_moved, has_moved),
+            (found, was_queried),
+            (is_outdated, is_outdated),
             "{version} {identity:?}"
         );
     }

@@ -62,7 +62,7 @@ fn context(
         sdk,
         node: "rig".to_owned(),
         address: None,
-        link: None,
+        interface: None,
         devices: 0,
         binds,
         mps: None,
@@ -112,15 +112,15 @@ pub(crate) fn attempt(folder: &Path, run: u64, image: &str, command: &[&str]) ->
 }
 
 #[test]
-fn what_an_absent_engine_ran_is_known_to_have_begun_and_by_its_first_process_to_live() {
+fn inspects_container_from_record_and_proc_without_daemon() {
     let attempt = tempfile::tempdir().unwrap();
-    let found = || known_without_engine(attempt.path()).unwrap();
+    let found = || inspect_without_daemon(attempt.path()).unwrap();
     assert_eq!(found(), None);
-    let gone = Record::now("0f0f0f");
+    let gone = ContainerRecord::now("0f0f0f");
     gone.write(attempt.path()).unwrap();
     assert_eq!(found(), Some((gone.running(), None)));
     // Every process has this in its control groups, and the first of the machine is the first of its namespace.
-    let lives = Record::now(":/");
-    lives.write(attempt.path()).unwrap();
-    assert_eq!(found(), Some((lives.running(), Some(1))));
+    let alive = ContainerRecord::now(":/");
+    alive.write(attempt.path()).unwrap();
+    assert_eq!(found(), Some((alive.running(), Some(1))));
 }

@@ -27,7 +27,7 @@ fn archive(entries: Vec<(Header, Vec<u8>)>) -> Vec<u8> {
     zstd::encode_all(builder.into_inner().unwrap().as_slice(), 1).unwrap()
 }
 
-fn outcome(entries: Vec<(Header, Vec<u8>)>) -> Result<(), PackageError> {
+fn unpack_entries(entries: Vec<(Header, Vec<u8>)>) -> Result<(), PackageError> {
     let root = tempfile::tempdir().unwrap();
     let work = root.path().join("work");
     fs::create_dir(&work).unwrap();
@@ -38,40 +38,40 @@ fn outcome(entries: Vec<(Header, Vec<u8>)>) -> Result<(), PackageError> {
 }
 
 #[test]
-fn paths_and_links_that_leave_the_folder_are_refused_each_by_name() {
+fn rejects_escaping_paths_links_and_special_files() {
     use crate::cache::package::PackageError as E;
     let file = EntryType::Regular;
     let link = EntryType::Symlink;
     assert!(matches!(
-        outcome(vec![entry(file, "../x", "", b"x")]),
+        unpack_entries(vec![entry(file, "../x", "", b"x")]),
         Err(E::Escapes(_))
     ));
     assert!(matches!(
-        outcome(vec![entry(file, "a/../../x", "", b"x")]),
+        unpack_entries(vec![entry(file, "a/../../x", "", b"x")]),
         Err(E::Escapes(_))
     ));
     assert!(matches!(
-        outcome(vec![entry(file, "/etc/x", "", b"x")]),
+        unpack_entries(vec![entry(file, "/etc/x", "", b"x")]),
         Err(E::Absolute(_))
     ));
     assert!(matches!(
-        outcome(vec![entry(link, "l", "/etc", b"")]),
-        Err(E::LinkLeaves { .. })
+        unpack_entries(vec![entry(link, "l", "/etc", b"")]),
+        Err(E::LinkEscapes { .. })
     ));
     assert!(matches!(
-        outcome(vec![entry(link, "a/l", "../../x", b"")]),
-        Err(E::LinkLeaves { .. })
+        unpack_entries(vec![entry(link, "a/l", "../../x", b"")]),
+        Err(E::LinkEscapes { .. })
     ));
     assert!(matches!(
-        outcome(vec![entry(EntryType::Char, "c", "", b"")]),
-        Err(E::Kind { .. })
+        unpack_entries(vec![entry(EntryType::Char, "c", "", b"")]),
+        Err(E::UnsupportedType { .. })
     ));
     assert!(matches!(
-        outcome(vec![entry(EntryType::Link, "h", "/etc/passwd", b"")]),
-        Err(E::Kind { .. })
+        unpack_entries(vec![entry(EntryType::Link, "h", "/etc/passwd", b"")]),
+        Err(E::UnsupportedType { .. })
     ));
     assert!(
-        outcome(vec![
+        unpack_entries(vec![
             entry(file, "a/x", "", b"x"),
             entry(link, "a/l", "../a/x", b"")
         ])
@@ -80,19 +80,22 @@ fn paths_and_links_that_leave_the_folder_are_refused_each_by_name() {
 }
 
 #[test]
-fn a_small_archive_that_holds_too_much_is_refused() {
+fn rejects_archive_over_size_or_entry_limit() {
     use crate::cache::package::PackageError as E;
     let file = EntryType::Regular;
-    let large = outcome(vec![entry(file, "x", "", &[0; 1001])]);
+    let large = unpack_entries(vec![entry(file, "x", "", &[0; 1001])]);
     assert!(matches!(large, Err(E::TooManyBytes { limit: 1000 })));
     let many = (0..6)
         .map(|number| entry(file, &format!("f{number}"), "", b""))
         .collect();
-    assert!(matches!(outcome(many), Err(E::TooManyEntries { limit: 5 })));
+    assert!(matches!(
+        unpack_entries(many),
+        Err(E::TooManyEntries { limit: 5 })
+    ));
 }
 
 #[test]
-fn ten_gigabytes_of_zeros_for_a_name_are_not_read_into_memory() {
+fn rejects_oversized_header_without_buffering_it() {
     const SIZE_BYTES: u64 = 10 << 30;
     const PART_BYTES: usize = 16 << 20;
     for kind in [
@@ -111,9 +114,9 @@ fn ten_gigabytes_of_zeros_for_a_name_are_not_read_into_memory() {
         assert!(bomb.len() < 2 << 20, "it is small: {}", bomb.len());
         let mut rest = bomb.as_slice();
         let root = tempfile::tempdir().unwrap();
-        let refused = unpack_from(&mut rest, root.path(), SIZE_BYTES * 2, 5).unwrap_err();
-        let told = refused.to_string();
-        assert!(told.contains("more than 1048576 bytes"), "{told}");
+        let error = unpack_from(&mut rest, root.path(), SIZE_BYTES * 2, 5).unwrap_err();
+        let message = error.to_string();
+        assert!(message.contains("more than 1048576 bytes"), "{message}");
         assert!(
             rest.len() > bomb.len() / 2,
             "most of it is not even unpacked"
@@ -122,15 +125,15 @@ fn ten_gigabytes_of_zeros_for_a_name_are_not_read_into_memory() {
 }
 
 #[test]
-fn a_broken_archive_is_the_users_fault_and_a_full_disk_the_nodes() {
+fn corrupt_archive_is_user_fault_and_full_disk_is_node_fault() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("package");
     fs::File::create(&path)
         .unwrap()
         .write_all(b"no archive")
         .unwrap();
-    let refused = unpack(&path, &root.path().join("work")).unwrap_err();
-    assert!(!refused.node_fault, "{refused}");
+    let error = unpack(&path, &root.path().join("work")).unwrap_err();
+    assert!(!error.node_fault, "{error}");
     // /dev/full says what a full disk says.
     let full = fs::OpenOptions::new()
         .write(true)

@@ -8,8 +8,8 @@ use cli_client::{Client, parse, time_zone, with_query};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use cli_views::audit;
-use platform_proto::http::{AuditPage, FromBooks};
-use verify::{PAGE, verify};
+use platform_proto::http::{AuditPage, ReportWithGaps};
+use verify::{PAGE_SIZE, verify};
 
 /// `platform audit`.
 #[derive(Debug, Subcommand)]
@@ -29,7 +29,7 @@ Everyone sees what they did themselves, a platform administrator what anybody di
     List {
         /// Which
         #[command(flatten)]
-        which: Which,
+        which: AuditFilter,
         /// How many
         #[arg(long, short = 'n', value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
         limit: u32,
@@ -51,7 +51,7 @@ Examples:
     Export {
         /// Which
         #[command(flatten)]
-        which: Which,
+        which: AuditFilter,
         /// For spreadsheets, or one JSON object a line, exactly as it was hashed
         #[arg(long, value_name = "FORMAT", default_value = "csv")]
         format: Format,
@@ -60,7 +60,7 @@ Examples:
 
 /// Which entries.
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct AuditFilter {
     /// Only what this one did: user:ana, agent:node-1, leader
     #[arg(long, value_name = "ACTOR")]
     pub actor: Option<String>,
@@ -71,10 +71,10 @@ pub struct Which {
     #[arg(long, value_name = "SUBJECT")]
     pub subject: Option<String>,
     /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
-    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub since: Option<String>,
     /// Until when [default: now]
-    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub until: Option<String>,
 }
 
@@ -88,19 +88,22 @@ pub enum Format {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Audit) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Audit) -> Outcome {
+    match command {
         Audit::List {
-            which,
+            which: filters,
             limit,
             before,
-        } => list(client, printer, &which, limit, before).await,
+        } => list(client, printer, &filters, limit, before).await,
         Audit::Verify => verify(client, printer).await,
-        Audit::Export { which, format } => export(client, printer, &which, format).await,
+        Audit::Export {
+            which: filters,
+            format,
+        } => export(client, printer, &filters, format).await,
     }
 }
 
-impl Which {
+impl AuditFilter {
     /// As query parameters.
     async fn query(&self, client: &Client) -> Result<Vec<(&'static str, Option<String>)>, Failure> {
         let now_us = amounts::now_us();
@@ -111,7 +114,7 @@ impl Which {
         ];
         for (name, text) in [("since_us", &self.since), ("until_us", &self.until)] {
             if let Some(text) = text {
-                let at_us = time_zone::moment_us(client, text, now_us).await?;
+                let at_us = time_zone::timestamp_us(client, text, now_us).await?;
                 query.push((name, Some(at_us.to_string())));
             }
         }
@@ -122,33 +125,39 @@ impl Which {
 async fn list(
     client: &Client,
     printer: &Printer,
-    which: &Which,
+    filters: &AuditFilter,
     limit: u32,
     before: Option<u64>,
 ) -> Outcome {
-    let mut query = which.query(client).await?;
+    let mut query = filters.query(client).await?;
     query.push(("limit", Some(limit.to_string())));
     query.push(("before", before.map(|before| before.to_string())));
-    let page: FromBooks<AuditPage> = client.get(&with_query("/v1/audit", &query)).await?;
+    let page: ReportWithGaps<AuditPage> = client.get(&with_query("/v1/audit", &query)).await?;
     let is_full = page.report.entries.len() == limit as usize;
     printer.report(&page, |paint| audit::entries(&page.report, is_full, paint))?;
     Ok(exit::DONE)
 }
 
 /// Reads page by page, so that a year needs no more memory than a day.
-async fn export(client: &Client, printer: &Printer, which: &Which, format: Format) -> Outcome {
-    let filter = which.query(client).await?;
+async fn export(
+    client: &Client,
+    printer: &Printer,
+    filters: &AuditFilter,
+    format: Format,
+) -> Outcome {
+    let filter = filters.query(client).await?;
     let as_csv = format == Format::Csv && !printer.json;
     if as_csv {
-        printer.text(audit::CSV_HEAD);
+        printer.text(audit::CSV_HEADER);
     }
     let (mut after, mut count) = (0, 0);
     loop {
         let mut query = filter.clone();
         query.push(("after", Some(after.to_string())));
-        query.push(("limit", Some(PAGE.to_string())));
-        let books: FromBooks<AuditPage> = client.get(&with_query("/v1/audit", &query)).await?;
-        let page = books.report;
+        query.push(("limit", Some(PAGE_SIZE.to_string())));
+        let response: ReportWithGaps<AuditPage> =
+            client.get(&with_query("/v1/audit", &query)).await?;
+        let page = response.report;
         if as_csv {
             printer.text(&audit::csv_rows(&page.entries));
         } else {
@@ -156,13 +165,13 @@ async fn export(client: &Client, printer: &Printer, which: &Which, format: Forma
         }
         count += page.entries.len();
         match page.entries.last() {
-            Some(last) if page.entries.len() == PAGE as usize => after = last.sequence,
+            Some(last) if page.entries.len() == PAGE_SIZE as usize => after = last.sequence,
             _ => {
                 printer.note(&format!("{count} entries"));
                 if page.waiting > 0 {
                     printer.note(&audit::waiting(page.waiting));
                 }
-                printer.missing(books.missing.as_ref());
+                printer.warn_missing(response.missing.as_ref());
                 return Ok(exit::DONE);
             }
         }

@@ -4,15 +4,15 @@ use super::entries::edit;
 use super::finance::FinanceChanges;
 use crate::serving::settings::{ServingSetting, serving_setting};
 use clap::Args;
-use cli_client::parse::{self, Wait, priorities};
+use cli_client::parse::{self, OptionalDuration, priorities};
 use cli_output::failure::Failure;
-use cli_project::dependencies::{self, packages};
+use cli_project::dependencies::{self, normalise_package_name};
 use platform_proto::http::{PolicyView, PriorityClassView, ScheduledPriceView, TagRule};
 use platform_spec::Zone;
 
 /// What of the policy is changed.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
-pub struct Changes {
+pub struct PolicyChanges {
     /// Require a cost tag, with the values it may have: team, team=nlp,vision
     #[arg(long = "require-tag", value_name = "KEY[=VALUES]", value_parser = parse::tag_rule)]
     pub require_tags: Vec<(String, Vec<String>)>,
@@ -35,7 +35,7 @@ pub struct Changes {
     #[arg(long = "no-gpu-memory-cap-sum", value_name = "MODEL")]
     pub no_cap_sums: Vec<String>,
     /// Memory of each GPU that is kept for its driver where runs share the GPU: 1536M; 0: none
-    #[arg(long = "gpu-memory-reserve", value_name = "SIZE", value_parser = parse::size_or_nothing_mib)]
+    #[arg(long = "gpu-memory-reserve", value_name = "SIZE", value_parser = parse::size_or_zero_mib)]
     pub gpu_memory_reserve_mib: Option<u64>,
     /// Price of a GPU-hour by GPU model: A100-80G=2.50
     #[arg(long = "price", value_name = "GPU=MONEY", value_parser = parse::model_money)]
@@ -70,8 +70,8 @@ pub struct Changes {
     #[arg(long = "reservation-after", value_name = "TIME", value_parser = parse::duration_ms)]
     pub reservation_after_ms: Option<u64>,
     /// Time limit of runs that name none: 24h, or off
-    #[arg(long, value_name = "TIME", value_parser = parse::wait)]
-    pub default_time_limit: Option<Wait>,
+    #[arg(long, value_name = "TIME", value_parser = parse::optional_duration)]
+    pub default_time_limit: Option<OptionalDuration>,
     /// Limit of the outputs that a node uploads for each attempt of a run: 1G
     #[arg(long = "outputs-limit", value_name = "SIZE", value_parser = parse::size_bytes)]
     pub outputs_limit_bytes: Option<u64>,
@@ -82,11 +82,11 @@ pub struct Changes {
     #[arg(long = "idle-below", value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=50))]
     pub idle_below_percent: Option<u32>,
     /// How long all GPUs of a run idle until it is warned: 30m, or off
-    #[arg(long, value_name = "TIME", value_parser = parse::wait)]
-    pub idle_warn_after: Option<Wait>,
+    #[arg(long, value_name = "TIME", value_parser = parse::optional_duration)]
+    pub idle_warn_after: Option<OptionalDuration>,
     /// How long they idle until it is stopped: 2h, or off
-    #[arg(long, value_name = "TIME", value_parser = parse::wait)]
-    pub idle_stop_after: Option<Wait>,
+    #[arg(long, value_name = "TIME", value_parser = parse::optional_duration)]
+    pub idle_stop_after: Option<OptionalDuration>,
     /// The longest that one `platform runs justify` holds: 24h
     #[arg(long = "max-idle-exemption", alias = "longest-justification", value_name = "TIME", value_parser = parse::duration_ms)]
     pub longest_justification_ms: Option<u64>,
@@ -125,15 +125,15 @@ pub struct Changes {
     pub no_priority_classes: Vec<String>,
 }
 
-impl Changes {
+impl PolicyChanges {
     /// Refuses changes that change nothing.
     pub fn check(&self) -> Result<(), Failure> {
-        let names_price = !self.prices.is_empty() || !self.no_prices.is_empty();
-        if self.prices_from.is_some() && !names_price {
+        let has_price = !self.prices.is_empty() || !self.no_prices.is_empty();
+        if self.prices_from.is_some() && !has_price {
             return Err(Failure::usage("--from says when, and no price is named")
                 .allowed("--from with --price or --no-price"));
         }
-        if *self == Changes::default() {
+        if *self == PolicyChanges::default() {
             return Err(
                 Failure::usage("nothing to change was named").hint("platform policy set --help")
             );
@@ -158,7 +158,7 @@ impl Changes {
         )?;
         if let Some(from) = &self.prices_from {
             let from_us = parse::date_us(from, zone)?;
-            schedule(&mut policy, zone, from_us, self.prices, &self.no_prices)?;
+            schedule_prices(&mut policy, zone, from_us, self.prices, &self.no_prices)?;
         } else {
             let prices = &mut policy.gpu_hour_price_micro;
             edit(prices, "price for", self.prices, self.no_prices)?;
@@ -169,12 +169,13 @@ impl Changes {
         let responses = policy.fault_responses.get_or_insert_default();
         let removed = self.no_fault_responses;
         edit(responses, "line for fault", self.fault_responses, removed)?;
-        let binds = !self.package_indexes.is_empty() || !self.no_package_indexes.is_empty();
+        let changes_indexes =
+            !self.package_indexes.is_empty() || !self.no_package_indexes.is_empty();
         // A server of an earlier release does not know this field and refuses a policy that has it.
-        if binds || policy.package_indexes.is_some() {
+        if changes_indexes || policy.package_indexes.is_some() {
             let indexes = policy.package_indexes.get_or_insert_default();
             let removed = self.no_package_indexes.iter();
-            let removed = removed.map(|packages| dependencies::packages(packages));
+            let removed = removed.map(|packages| dependencies::normalise_package_name(packages));
             edit(indexes, "index for", self.package_indexes, removed)?;
         }
         if let Some(limit) = self.default_time_limit {
@@ -183,13 +184,13 @@ impl Changes {
         if let Some(limit) = self.outputs_limit_bytes {
             policy.runs.get_or_insert_default().outputs_limit_bytes = Some(limit);
         }
-        if let Some(place) = self.templates {
+        if let Some(location) = self.templates {
             let runs = policy.runs.get_or_insert_default();
-            runs.templates = (place != "off").then_some(place);
+            runs.templates = (location != "off").then_some(location);
         }
         if let Some(serving) = &mut policy.serving {
             for setting in self.serving {
-                setting.change(serving);
+                setting.apply(serving);
             }
         }
         self.finance.apply(&mut policy.finance)?;
@@ -206,11 +207,11 @@ impl Changes {
         set(&mut policy.idle_below_percent, self.idle_below_percent);
         set(
             &mut policy.idle_warn_after_ms,
-            self.idle_warn_after.map(Wait::ms),
+            self.idle_warn_after.map(OptionalDuration::ms),
         );
         set(
             &mut policy.idle_stop_after_ms,
-            self.idle_stop_after.map(Wait::ms),
+            self.idle_stop_after.map(OptionalDuration::ms),
         );
         set(
             &mut policy.longest_justification_ms,
@@ -236,7 +237,7 @@ fn set<T>(field: &mut T, new: Option<T>) {
 }
 
 /// Adds scheduled prices and removes others.
-fn schedule(
+fn schedule_prices(
     policy: &mut PolicyView,
     zone: &Zone,
     from_us: u64,
@@ -283,14 +284,14 @@ pub fn package_index(text: &str) -> Result<(String, String), Failure> {
             .allowed("a package, or prefix*, and the address of an index")
             .hint("for example 'acme-*=https://packages.example/simple'"));
     }
-    Ok((packages(name), url.trim().to_owned()))
+    Ok((normalise_package_name(name), url.trim().to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn changed(policy: PolicyView, changes: Changes) -> Result<PolicyView, Failure> {
+    fn changed(policy: PolicyView, changes: PolicyChanges) -> Result<PolicyView, Failure> {
         changes.apply(policy, &Zone::default())
     }
 
@@ -328,11 +329,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_named_stays_and_the_version_that_was_read_goes_back() {
-        let changes = Changes {
+    fn preserves_version_and_omitted_settings() {
+        let changes = PolicyChanges {
             tag_mode: Some("warn".to_owned()),
             no_prices: vec!["T4".to_owned()],
-            ..Changes::default()
+            ..PolicyChanges::default()
         };
         let after = changed(policy(), changes).unwrap();
         let before = policy();
@@ -345,11 +346,11 @@ mod tests {
     }
 
     #[test]
-    fn a_price_to_come_replaces_its_like_and_is_taken_back_by_its_moment() {
-        let price = |model: &str, micro| Changes {
+    fn scheduled_prices_are_keyed_by_model_and_date() {
+        let price = |model: &str, micro| PolicyChanges {
             prices: vec![(model.to_owned(), micro)],
             prices_from: Some("2027-01-01".to_owned()),
-            ..Changes::default()
+            ..PolicyChanges::default()
         };
         let once = changed(policy(), price("T4", 1)).unwrap();
         let twice = changed(once, price("T4", 2)).unwrap();
@@ -361,24 +362,24 @@ mod tests {
             .collect();
         assert_eq!(listed, [("A100", 3), ("T4", 2)]);
         assert_eq!(both.gpu_hour_price_micro["T4"], 350_000, "now as before");
-        let take_back = |model: &str| Changes {
+        let remove = |model: &str| PolicyChanges {
             no_prices: vec![model.to_owned()],
             prices_from: Some("2027-01-01".to_owned()),
-            ..Changes::default()
+            ..PolicyChanges::default()
         };
-        let left = changed(both.clone(), take_back("T4")).unwrap();
+        let left = changed(both.clone(), remove("T4")).unwrap();
         assert_eq!(left.scheduled_prices.len(), 1);
-        insta::assert_snapshot!(changed(both, take_back("H100")).unwrap_err(), @r"
+        insta::assert_snapshot!(changed(both, remove("H100")).unwrap_err(), @r"
         the policy has no price for `H100` from 2027-01-01 UTC
           allowed: A100 from 2027-01-01 UTC, T4 from 2027-01-01 UTC
         ");
     }
 
     #[test]
-    fn a_priority_class_is_set_as_a_whole_and_taken_away_by_its_name() {
-        let set = |text: &str| Changes {
+    fn priority_class_is_replaced_and_removed_by_name() {
+        let set = |text: &str| PolicyChanges {
             priority_classes: vec![cli_client::parse::priorities::class(text).unwrap()],
-            ..Changes::default()
+            ..PolicyChanges::default()
         };
         let once = changed(policy(), set("high=50:role=tenant-admin")).unwrap();
         let twice = changed(once, set("high=60")).unwrap();
@@ -387,23 +388,23 @@ mod tests {
             (classes["high"].priority, &classes["high"].role),
             (60, &None)
         );
-        let take_back = |name: &str| Changes {
+        let remove = |name: &str| PolicyChanges {
             no_priority_classes: vec![name.to_owned()],
-            ..Changes::default()
+            ..PolicyChanges::default()
         };
-        let left = changed(twice.clone(), take_back("high")).unwrap();
+        let left = changed(twice.clone(), remove("high")).unwrap();
         assert_eq!(left.priority_classes, Some([].into()));
-        insta::assert_snapshot!(changed(twice, take_back("hihg")).unwrap_err(), @r"
+        insta::assert_snapshot!(changed(twice, remove("hihg")).unwrap_err(), @r"
         the policy has no priority class `hihg`
           allowed: high
         ");
     }
 
     #[test]
-    fn packages_are_bound_to_one_index_and_freed_by_their_name() {
-        let bind = |text: &str| Changes {
+    fn package_index_is_set_and_removed_by_normalized_name() {
+        let bind = |text: &str| PolicyChanges {
             package_indexes: vec![package_index(text).unwrap()],
-            ..Changes::default()
+            ..PolicyChanges::default()
         };
         let once = changed(policy(), bind("Acme_*=https://a.example/simple")).unwrap();
         let twice = changed(once, bind("acme-*=https://b.example/simple")).unwrap();
@@ -412,9 +413,9 @@ mod tests {
             indexes,
             [("acme-*".to_owned(), "https://b.example/simple".to_owned())].into()
         );
-        let free = |packages: &str| Changes {
+        let free = |packages: &str| PolicyChanges {
             no_package_indexes: vec![packages.to_owned()],
-            ..Changes::default()
+            ..PolicyChanges::default()
         };
         let left = changed(twice.clone(), free("Acme.*")).unwrap();
         assert_eq!(left.package_indexes, Some([].into()));
@@ -425,10 +426,10 @@ mod tests {
     }
 
     #[test]
-    fn taking_away_what_is_not_there_says_what_is() {
-        let changes = Changes {
+    fn removing_unknown_entry_lists_existing_entries() {
+        let changes = PolicyChanges {
             no_caps: vec!["bert".to_owned()],
-            ..Changes::default()
+            ..PolicyChanges::default()
         };
         insta::assert_snapshot!(changed(policy(), changes).unwrap_err(), @r"
         the policy has no GPU-memory cap for `bert`

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// Adds entries and removes others by name; a name that is not there is refused with those that are.
 pub fn edit<T>(
     entries: &mut BTreeMap<String, T>,
-    what: &str,
+    label: &str,
     added: impl IntoIterator<Item = (String, T)>,
     removed: impl IntoIterator<Item = String>,
 ) -> Result<(), Failure> {
@@ -14,7 +14,7 @@ pub fn edit<T>(
     for name in removed {
         if entries.remove(&name).is_none() {
             let known: Vec<&str> = entries.keys().map(String::as_str).collect();
-            let failure = Failure::not_found(format!("the policy has no {what} `{name}`"));
+            let failure = Failure::not_found(format!("the policy has no {label} `{name}`"));
             return Err(failure.allowed(match known.is_empty() {
                 true => "none is set".to_owned(),
                 false => known.join(", "),

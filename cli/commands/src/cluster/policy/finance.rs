@@ -56,11 +56,11 @@ impl FinanceChanges {
 }
 
 fn discount(text: &str) -> Result<(String, u32), Failure> {
-    let read = text.split_once('=').and_then(|(runs, percent)| {
+    let parsed = text.split_once('=').and_then(|(runs, percent)| {
         let percent = percent.trim_end_matches('%').trim().parse().ok()?;
         Some((runs.trim().to_owned(), percent))
     });
-    read.ok_or_else(|| {
+    parsed.ok_or_else(|| {
         Failure::usage(format!("`{text}` is not a discount"))
             .allowed("tenant:NAME=PERCENT or priority:CLASS=PERCENT, in whole percent")
     })

@@ -4,7 +4,7 @@ mod changes;
 mod entries;
 mod finance;
 
-use changes::Changes;
+use changes::PolicyChanges;
 use clap::{Args, Subcommand};
 use cli_client::{Client, time_zone};
 use cli_output::failure::{Failure, Outcome, exit};
@@ -43,7 +43,7 @@ Examples:
 pub struct Test {
     /// What would be changed.
     #[command(flatten)]
-    pub changes: Changes,
+    pub changes: PolicyChanges,
     /// Judge what was submitted since then: 7d, 2026-11-01 (the platform's time zone)
     #[arg(long, value_name = "WHEN", default_value = "7d")]
     pub since: String,
@@ -54,7 +54,7 @@ pub struct Test {
 pub struct Set {
     /// What is changed.
     #[command(flatten)]
-    pub changes: Changes,
+    pub changes: PolicyChanges,
     /// Refuse when the policy is no longer at this version
     #[arg(long, value_name = "N")]
     pub version: Option<u64>,
@@ -64,8 +64,8 @@ pub struct Set {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Policy) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, command: Policy) -> Outcome {
+    match command {
         Policy::Show => show(client, printer).await,
         Policy::Set(args) => set(client, printer, *args).await,
         Policy::Test(args) => test(client, printer, *args).await,
@@ -74,7 +74,7 @@ pub async fn run(client: &Client, printer: &Printer, verb: Policy) -> Outcome {
 
 async fn show(client: &Client, printer: &Printer) -> Outcome {
     let policy: PolicyView = client.get("/v1/policy").await?;
-    let zone = time_zone::named(client, policy.time_zone.as_deref()).await?;
+    let zone = time_zone::by_name(client, policy.time_zone.as_deref()).await?;
     printer.finish(&policy, |_| cli_views::policy(&policy, &zone))
 }
 
@@ -83,18 +83,21 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     changes.check()?;
     let sets_classes =
         !changes.priority_classes.is_empty() || !changes.no_priority_classes.is_empty();
-    let read: PolicyView = client.get("/v1/policy").await?;
-    if args.version.is_some_and(|version| version != read.version) {
+    let current: PolicyView = client.get("/v1/policy").await?;
+    if args
+        .version
+        .is_some_and(|version| version != current.version)
+    {
         return Err(
-            Failure::error(format!("the policy is at version {}", read.version))
+            Failure::error(format!("the policy is at version {}", current.version))
                 .hint("look again with `platform policy show`"),
         );
     }
-    let (wanted, zone) = changed(client, read, changes).await?;
+    let (updated, zone) = apply_changes(client, current, changes).await?;
     if args.dry_run {
         // The server checks the policy as it would check the change; no submitted run is that new.
         let test = PolicyTest {
-            policy: wanted,
+            policy: updated,
             since_us: u64::MAX,
         };
         let _: PolicyTested = client.post("/v1/policy/test", &test).await?;
@@ -102,7 +105,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
         printer.note("nothing was changed");
         return Ok(exit::DONE);
     }
-    let policy: PolicyView = client.put("/v1/policy", &wanted).await?;
+    let policy: PolicyView = client.put("/v1/policy", &updated).await?;
     printer.result(&policy, |_| cli_views::policy(&policy, &zone))?;
     if sets_classes {
         printer.note(
@@ -113,20 +116,23 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
 }
 
 /// The changed policy and its time zone, in which `--from` is read.
-async fn changed(
+async fn apply_changes(
     client: &Client,
-    read: PolicyView,
-    changes: Changes,
+    current: PolicyView,
+    changes: PolicyChanges,
 ) -> Result<(PolicyView, Zone), Failure> {
-    let name = changes.time_zone.as_deref().or(read.time_zone.as_deref());
-    let zone = time_zone::named(client, name).await?;
-    Ok((changes.apply(read, &zone)?, zone))
+    let name = changes
+        .time_zone
+        .as_deref()
+        .or(current.time_zone.as_deref());
+    let zone = time_zone::by_name(client, name).await?;
+    Ok((changes.apply(current, &zone)?, zone))
 }
 
 async fn test(client: &Client, printer: &Printer, args: Test) -> Outcome {
     args.changes.check()?;
-    let since_us = time_zone::moment_us(client, &args.since, amounts::now_us()).await?;
-    let (policy, _) = changed(client, client.get("/v1/policy").await?, args.changes).await?;
+    let since_us = time_zone::timestamp_us(client, &args.since, amounts::now_us()).await?;
+    let (policy, _) = apply_changes(client, client.get("/v1/policy").await?, args.changes).await?;
     let test = PolicyTest { policy, since_us };
     let tested: PolicyTested = client.post("/v1/policy/test", &test).await?;
     printer.finish(&tested, |paint| cli_views::policy_tested(&tested, paint))

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, Global, escape, parse, with_query};
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit};
-use name_conflict::{check, remember};
+use name_conflict::{check, record_origin};
 use platform_proto::http::{
     CronTrigger, DataTrigger, Missed, Overlap, ScheduleChangeRequest, ScheduleList,
     ScheduleRequest, ScheduleView, Triggers,
@@ -33,7 +33,7 @@ or script, or by --name. {date} and {time} in arguments become the time for whic
 
 const WHEN: &str = "When";
 /// Flags of `platform run` that mean nothing for a schedule.
-const NOT_SCHEDULED: [&str; 9] = [
+const HIDDEN_RUN_FLAGS: [&str; 9] = [
     "after",
     "array",
     "parameters",
@@ -51,30 +51,30 @@ const NOT_SCHEDULED: [&str; 9] = [
     after_help = EXAMPLES,
     args_conflicts_with_subcommands = true,
     arg_required_else_help = true,
-    mut_args(for_a_schedule)
+    mut_args(adapt_run_arg)
 )]
 pub struct ScheduleArgs {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<ScheduleCommand>,
     #[command(flatten)]
-    when: When,
+    when: TriggerArgs,
     #[command(flatten)]
     run: RunArgs,
 }
 
-fn for_a_schedule(arg: clap::Arg) -> clap::Arg {
+fn adapt_run_arg(arg: clap::Arg) -> clap::Arg {
     match arg.get_id().as_str() {
         "command" => arg.trailing_var_arg(false).help("FILE.py, FILE.py:PIPELINE, or -- PROGRAM [ARGS]"),
         "name" => arg.help("Name of the schedule and its runs [default: that of the pipeline, or the script and its folder]"),
         "dry_run" => arg.help("Check the schedule and print its next times, change nothing"),
-        id if NOT_SCHEDULED.contains(&id) => arg.hide(true),
+        id if HIDDEN_RUN_FLAGS.contains(&id) => arg.hide(true),
         _ => arg,
     }
 }
 
 /// The triggers, and what to do when a run cannot start.
 #[derive(Debug, Args)]
-struct When {
+struct TriggerArgs {
     /// Times: minute, hour, day, month and weekday, as in '30 2 * * mon-fri'; or @daily, @hourly
     #[arg(long, value_name = "EXPRESSION", help_heading = WHEN)]
     cron: Option<String>,
@@ -116,29 +116,29 @@ struct When {
 
 /// What is done with schedules that exist.
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum ScheduleCommand {
     /// List schedules with their next start and last run
     List,
     /// Show a schedule and its recent runs
-    Show(Named),
+    Show(ScheduleSelector),
     /// Pause a schedule; a run in progress continues
     Pause {
         #[command(flatten)]
-        named: Named,
+        named: ScheduleSelector,
         /// Why
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
     /// Resume a schedule, skipping the starts that it missed
-    Resume(Named),
+    Resume(ScheduleSelector),
     /// Trigger a schedule now
-    Start(Named),
+    Start(ScheduleSelector),
     /// Take ownership of a schedule and resume it (tenant admins)
-    TakeOver(Named),
+    TakeOver(ScheduleSelector),
     /// Remove a schedule; a run in progress continues
     Remove {
         #[command(flatten)]
-        named: Named,
+        named: ScheduleSelector,
         /// Say what would be removed, change nothing
         #[arg(long)]
         dry_run: bool,
@@ -147,7 +147,7 @@ enum Verb {
 
 /// One schedule.
 #[derive(Debug, Args)]
-struct Named {
+struct ScheduleSelector {
     /// Schedule
     #[arg(value_name = "NAME")]
     name: String,
@@ -156,7 +156,7 @@ struct Named {
     tenant: Option<String>,
 }
 
-impl Named {
+impl ScheduleSelector {
     fn path(&self, action: &str) -> String {
         let path = format!("/v1/schedules/{}{action}", escape(&self.name));
         with_query(&path, &[("tenant", self.tenant.clone())])
@@ -181,24 +181,31 @@ pub async fn run(global: &Global, printer: &Printer, args: ScheduleArgs) -> Outc
     };
     let client = &global.client()?;
     let (schedule, note): (ScheduleView, &str) = match verb {
-        Verb::List => {
+        ScheduleCommand::List => {
             let list: ScheduleList = client.get("/v1/schedules").await?;
             return printer.finish(&list, |paint| cli_views::schedules(&list.schedules, paint));
         }
-        Verb::Show(named) => (client.get(&named.path("")).await?, ""),
-        Verb::Pause { named, reason } => (named.change(client, "/pause", reason).await?, ""),
-        Verb::Resume(named) => (named.change(client, "/resume", None).await?, ""),
-        Verb::Start(named) => (
-            named.change(client, "/start", None).await?,
+        ScheduleCommand::Show(selector) => (client.get(&selector.path("")).await?, ""),
+        ScheduleCommand::Pause {
+            named: selector,
+            reason,
+        } => (selector.change(client, "/pause", reason).await?, ""),
+        ScheduleCommand::Resume(selector) => (selector.change(client, "/resume", None).await?, ""),
+        ScheduleCommand::Start(selector) => (
+            selector.change(client, "/start", None).await?,
             "its run is next; see it with: platform ps",
         ),
-        Verb::TakeOver(named) => (named.change(client, "/take-over", None).await?, ""),
-        Verb::Remove {
-            named,
+        ScheduleCommand::TakeOver(selector) => {
+            (selector.change(client, "/take-over", None).await?, "")
+        }
+        ScheduleCommand::Remove {
+            named: selector,
             dry_run: true,
-        } => (client.get(&named.path("")).await?, "nothing was changed"),
-        Verb::Remove { named, .. } => {
-            let removed: ScheduleView = client.delete(&named.path("")).await?;
+        } => (client.get(&selector.path("")).await?, "nothing was changed"),
+        ScheduleCommand::Remove {
+            named: selector, ..
+        } => {
+            let removed: ScheduleView = client.delete(&selector.path("")).await?;
             return printer.finish(&removed, |_| format!("removed schedule {}\n", removed.name));
         }
     };
@@ -213,7 +220,7 @@ fn show(printer: &Printer, schedule: &ScheduleView, note: &str) -> Outcome {
     Ok(exit::DONE)
 }
 
-async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> Outcome {
+async fn set(global: &Global, printer: &Printer, when: TriggerArgs, args: RunArgs) -> Outcome {
     if args.array.is_some() || args.sweep.is_some() || args.dev || args.detach {
         return Err(Failure::usage(
             "a schedule starts one run, and takes no --array, --sweep, --dev or --detach",
@@ -225,7 +232,7 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         .command
         .first()
         .filter(|word| !word.contains(['.', '/']))
-        && !submit::is_separated()
+        && !submit::has_separator()
     {
         return Err(Failure::usage(format!(
             "`{word}` is neither a file nor a subcommand of `platform schedule`"
@@ -244,7 +251,7 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         printer.note(warning);
     }
     let spec = planned.request.spec;
-    let is_named = name.is_some();
+    let has_explicit_name = name.is_some();
     let name = name.unwrap_or_else(|| spec.name.to_lowercase());
     let path = format!("/v1/schedules/{}", escape(&name));
     let mut request = ScheduleRequest {
@@ -259,26 +266,26 @@ async fn set(global: &Global, printer: &Printer, when: When, args: RunArgs) -> O
         .iter()
         .find(|old| (&old.tenant, &old.name) == (&checked.tenant, &checked.name));
     if let Some(old) = old {
-        printer.note(&check(old, &checked, &folder, is_named)?);
+        printer.note(&check(old, &checked, &folder, has_explicit_name)?);
     }
     if dry_run {
         return show(printer, &checked, "nothing was changed");
     }
     if !planned.upload.stored {
-        submit::send(client, printer, planned.package).await?;
+        submit::upload_package(client, printer, planned.package).await?;
     }
-    remember(&checked, &folder);
+    record_origin(&checked, &folder);
     request.dry_run = false;
     show(printer, &client.put(&path, &request).await?, "")
 }
 
-impl When {
+impl TriggerArgs {
     fn triggers(self, folder: &Path) -> Result<Triggers, Failure> {
-        const CHECK_EVERY_MS: u64 = 15 * 60_000;
+        const DEFAULT_CHECK_INTERVAL_MS: u64 = 15 * 60_000;
         self.on_change
             .iter()
             .try_for_each(|address| check_address(address, folder))?;
-        let of_machine = || {
+        let system_zone = || {
             jiff::tz::TimeZone::system()
                 .iana_name()
                 .unwrap_or("UTC")
@@ -291,11 +298,11 @@ impl When {
             }),
             data: self.on_change.map(|address| DataTrigger {
                 address,
-                every_ms: self.check_every_ms.unwrap_or(CHECK_EVERY_MS),
+                every_ms: self.check_every_ms.unwrap_or(DEFAULT_CHECK_INTERVAL_MS),
             }),
             alerts: self.on_alert,
             after_pipeline: self.after_pipeline,
-            time_zone: self.time_zone.unwrap_or_else(of_machine),
+            time_zone: self.time_zone.unwrap_or_else(system_zone),
             overlap: self.overlap.unwrap_or_default(),
             most_failures: self.max_failures,
         })

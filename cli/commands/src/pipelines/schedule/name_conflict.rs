@@ -10,7 +10,7 @@ pub(super) fn check(
     old: &ScheduleView,
     new: &ScheduleView,
     folder: &Path,
-    is_named: bool,
+    has_explicit_name: bool,
 ) -> Result<String, Failure> {
     let name = &old.name;
     let other_folder = origin(old)
@@ -21,26 +21,26 @@ pub(super) fn check(
         .cron
         .as_ref()
         .map(|cron| format!(" at {:?}", cron.expression));
-    let described = format!(
+    let description = format!(
         "schedule {name} of {}, which runs {old_script:?}{}",
         old.owner,
         cron.unwrap_or_default()
     );
-    if !is_named && old_script != Path::new(script(new)) {
+    if !has_explicit_name && old_script != Path::new(script(new)) {
         return Err(
-            Failure::usage(format!("this would replace {described}")).hint(format!(
+            Failure::usage(format!("this would replace {description}")).hint(format!(
                 "keep both with --name OTHER, or replace it with --name {name}"
             )),
         );
     }
     Ok(format!(
-        "this replaces {described}; another project needs its own --name"
+        "this replaces {description}; another project needs its own --name"
     ))
 }
 
 /// Records on this machine which folder was scheduled. Without the record, only script names are compared.
-pub(super) fn remember(schedule: &ScheduleView, folder: &Path) {
-    if let Some(record) = record(schedule) {
+pub(super) fn record_origin(schedule: &ScheduleView, folder: &Path) {
+    if let Some(record) = record_path(schedule) {
         let _ = fs::create_dir_all(record.with_file_name(""));
         let _ = fs::write(record, folder.as_os_str().as_encoded_bytes());
     }
@@ -48,11 +48,11 @@ pub(super) fn remember(schedule: &ScheduleView, folder: &Path) {
 
 /// The folder that was scheduled, unless it was moved or was a temporary checkout.
 fn origin(schedule: &ScheduleView) -> Option<PathBuf> {
-    let folder = PathBuf::from(fs::read_to_string(record(schedule)?).ok()?);
+    let folder = PathBuf::from(fs::read_to_string(record_path(schedule)?).ok()?);
     folder.is_dir().then_some(folder)
 }
 
-fn record(schedule: &ScheduleView) -> Option<PathBuf> {
+fn record_path(schedule: &ScheduleView) -> Option<PathBuf> {
     let name = Path::new(schedule.spec.source_sha256.as_ref()?).file_name()?;
     Some(
         cli_client::config::home()

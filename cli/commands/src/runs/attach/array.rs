@@ -1,6 +1,6 @@
 //! Watches an array to its end: how many of its runs are where. Ctrl-C leaves; they go on.
 
-use super::follow::{RECONNECT, client_code, watch_array};
+use super::follow::{RECONNECT_TIMEOUT, client_code, watch_array};
 use cli_client::Client;
 use cli_output::Printer;
 use cli_output::failure::{Outcome, exit};
@@ -8,7 +8,7 @@ use platform_proto::http::ArrayView;
 use std::time::{Duration, Instant};
 
 /// Plain lines come no faster than this: a log file is to be read.
-const LINES_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Shows an array until all of its runs have ended or Ctrl-C is pressed. Not 0 when any has not
 /// succeeded.
@@ -16,23 +16,24 @@ pub async fn attach(client: &Client, printer: &Printer, id: &str) -> Outcome {
     let bar = printer
         .live
         .then(|| printer.bar(0, "{spinner} {bar:16} {pos}/{len} {wide_msg}"));
-    let mut told: Option<Instant> = None;
-    let mut said = String::new();
-    let mut failed = Ok(());
-    let patient = client.with_patience(RECONNECT);
-    let watched = watch_array(&patient, id, |view: &ArrayView| {
+    let mut printed_at: Option<Instant> = None;
+    let mut last_line = String::new();
+    let mut print_result = Ok(());
+    let retrying_client = client.with_retry_timeout(RECONNECT_TIMEOUT);
+    let watched = watch_array(&retrying_client, id, |view: &ArrayView| {
         if printer.json {
-            failed = printer.event(view);
+            print_result = printer.event(view);
         }
         let line = cli_views::array_progress(view);
         if let Some(bar) = &bar {
             bar.set_length(u64::from(view.size));
             bar.set_position(u64::from(view.ended()));
             bar.set_message(line);
-        } else if line != said && told.is_none_or(|at| at.elapsed() >= LINES_EVERY) {
+        } else if line != last_line && printed_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL)
+        {
             printer.note(&format!("{}: {line}", view.id));
-            said = line;
-            told = Some(Instant::now());
+            last_line = line;
+            printed_at = Some(Instant::now());
         }
     });
     let ended = tokio::select! {
@@ -43,7 +44,7 @@ pub async fn attach(client: &Client, printer: &Printer, id: &str) -> Outcome {
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }
-    failed?;
+    print_result?;
     let Some(ended) = ended.transpose()? else {
         printer.note(&format!(
             "detached; {id} goes on\n  platform runs list --array {id}\n  platform stop {id}"

@@ -1,10 +1,10 @@
 //! How an attached run is shown. On a terminal: the log, and below it one moving line with the newest
 //! metrics. Elsewhere: the log on standard output, and plain lines beside it on standard error.
 
-use super::causes::Causes;
-use super::follow::Follow;
+use super::causes::FailureScanner;
+use super::follow::FollowOptions;
 use cli_output::Printer;
-use cli_output::escapes::Strip;
+use cli_output::escapes::EscapeFilter;
 use cli_output::failure::Failure;
 use cli_output::tables::plain;
 use cli_project::pack::Listing;
@@ -15,90 +15,93 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Plain lines of metrics come no faster than this: a log file is to be read.
-const METRICS_EVERY: Duration = Duration::from_secs(1);
+const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 /// A line longer than this is printed in pieces on a terminal, so that memory has a bound.
-const LONGEST_LINE_BYTES: usize = 64 << 10;
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// Shows one run.
-pub struct Display<'a> {
+pub struct RunDisplay<'a> {
     printer: &'a Printer,
     run: RunView,
-    states: bool,
+    show_status: bool,
     raw: bool,
-    strip: Strip,
+    strip: EscapeFilter,
     bar: Option<ProgressBar>,
     /// On a terminal: what has no newline yet, for the bar must not stand on the same line.
-    held: Vec<u8>,
+    partial_line: Vec<u8>,
     last_byte: u8,
     shown_state: String,
     metrics: BTreeMap<String, MetricLatest>,
     progress: Option<Progress>,
-    unshown: bool,
+    metrics_dirty: bool,
     metrics_at: Option<Instant>,
     /// The last line of metrics that was printed.
     metrics_line: String,
-    lost: bool,
-    causes: Causes,
+    disconnected: bool,
+    scanner: FailureScanner,
 }
 
-impl<'a> Display<'a> {
+impl<'a> RunDisplay<'a> {
     /// Shows `run` from here on.
-    pub fn new(printer: &'a Printer, run: &RunView, follow: &Follow) -> Display<'a> {
+    pub fn new(printer: &'a Printer, run: &RunView, follow: &FollowOptions) -> RunDisplay<'a> {
         let bar = (printer.live && follow.summary).then(|| {
             let bar = printer.bar(0, "{spinner} {wide_msg}");
             bar.enable_steady_tick(Duration::from_millis(100));
             bar
         });
-        let mut display = Display {
+        let mut display = RunDisplay {
             printer,
             run: run.clone(),
-            states: follow.summary,
+            show_status: follow.summary,
             raw: follow.raw,
-            strip: Strip::new(printer.out.on),
+            strip: EscapeFilter::new(printer.out.on),
             bar,
-            held: Vec::new(),
+            partial_line: Vec::new(),
             last_byte: b'\n',
             shown_state: String::new(),
             metrics: BTreeMap::new(),
             progress: None,
-            unshown: false,
+            metrics_dirty: false,
             metrics_at: None,
             metrics_line: String::new(),
-            lost: false,
-            causes: Causes::default(),
+            disconnected: false,
+            scanner: FailureScanner::default(),
         };
-        display.state();
+        display.print_state();
         display
     }
 
     /// The run has changed.
-    pub fn seen(&mut self, line: WatchLine) -> Result<(), Failure> {
-        if self.lost {
-            self.lost = false;
-            self.beside("connected again");
+    pub fn update(&mut self, line: WatchLine) -> Result<(), Failure> {
+        if self.disconnected {
+            self.disconnected = false;
+            self.note("connected again");
         }
-        if self.printer.json && self.states {
+        if self.printer.json && self.show_status {
             self.printer.event(&line)?;
         }
-        self.unshown |=
-            line.metrics.keys().any(|key| cli_views::is_own_metric(key)) || line.progress.is_some();
+        self.metrics_dirty |= line
+            .metrics
+            .keys()
+            .any(|key| cli_views::is_user_metric(key))
+            || line.progress.is_some();
         self.metrics.extend(line.metrics);
         self.progress = line.progress.or_else(|| self.progress.take());
         self.run = line.run;
         if self.run.ended_us.is_some() {
-            self.plain_metrics(true);
+            self.print_metrics(true);
         }
-        self.state();
+        self.print_state();
         if line.is_settling {
-            self.beside(&cli_views::unsent(&self.run));
+            self.note(&cli_views::unsent(&self.run));
         }
-        self.beat();
+        self.tick();
         Ok(())
     }
 
     /// Bytes of the log.
     pub fn log(&mut self, chunk: &[u8]) {
-        self.causes.read(chunk);
+        self.scanner.scan(chunk);
         let shown = if self.raw {
             chunk.to_vec()
         } else {
@@ -110,52 +113,52 @@ impl<'a> Display<'a> {
             self.write(&shown);
             return;
         };
-        self.held.extend_from_slice(&shown);
-        let whole = match self.held.iter().rposition(|byte| *byte == b'\n') {
+        self.partial_line.extend_from_slice(&shown);
+        let complete_len = match self.partial_line.iter().rposition(|byte| *byte == b'\n') {
             Some(end) => end + 1,
-            None if self.held.len() > LONGEST_LINE_BYTES => self.held.len(),
+            None if self.partial_line.len() > MAX_LINE_BYTES => self.partial_line.len(),
             None => 0,
         };
-        if whole > 0 {
-            let rest = self.held.split_off(whole);
-            let lines = std::mem::replace(&mut self.held, rest);
-            let lines = overwritten(&lines);
+        if complete_len > 0 {
+            let rest = self.partial_line.split_off(complete_len);
+            let lines = std::mem::replace(&mut self.partial_line, rest);
+            let lines = collapse_redraws(&lines);
             bar.suspend(|| self.printer.bytes(&lines));
         }
-        self.beat();
+        self.tick();
     }
 
     /// The log of a further attempt begins.
     pub fn attempt(&mut self, number: u32) {
         self.flush();
-        self.beside(&format!("attempt {number}"));
+        self.note(&format!("attempt {number}"));
     }
 
     /// Some of the log could not be had.
     pub fn log_incomplete(&mut self) {
         let id = self.run.id.clone();
-        self.beside(&format!(
+        self.note(&format!(
             "the log may be incomplete; later: platform logs {id}"
         ));
     }
 
     /// The connection is gone.
-    pub fn lost(&mut self) {
-        if !self.lost {
-            self.lost = true;
-            self.beside("connection lost; the run goes on, connecting again");
+    pub fn connection_lost(&mut self) {
+        if !self.disconnected {
+            self.disconnected = true;
+            self.note("connection lost; the run goes on, connecting again");
         }
     }
 
     /// Time has passed: what moves is brought up to date.
-    pub fn beat(&mut self) {
+    pub fn tick(&mut self) {
         if let Some(bar) = &self.bar {
-            bar.set_message(moving_line(
+            bar.set_message(status_line(
                 self.printer,
                 &self.run,
                 &self.metrics,
                 self.progress.as_ref(),
-                &self.held,
+                &self.partial_line,
             ));
             if let Some(progress) = &self.progress
                 && let Ok(style) =
@@ -166,46 +169,46 @@ impl<'a> Display<'a> {
                 bar.set_position(progress.done.min(progress.total));
             }
         } else {
-            self.plain_metrics(false);
+            self.print_metrics(false);
         }
     }
 
     /// Nothing more is shown. What the log says can be mended, where the run was started with these files.
-    pub fn close(&mut self, sent: Option<&Listing>) -> Option<String> {
+    pub fn close(&mut self, uploaded: Option<&Listing>) -> Option<String> {
         self.flush();
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
         }
         // The next words begin on a line of their own; a file gets exactly the log's bytes from `logs`.
-        if self.last_byte != b'\n' && (self.states || self.printer.live) {
+        if self.last_byte != b'\n' && (self.show_status || self.printer.live) {
             self.write(b"\n");
             self.last_byte = b'\n';
         }
-        self.causes.hint(&self.run.spec, sent)
+        self.scanner.hint(&self.run.spec, uploaded)
     }
 
     fn write(&self, log: &[u8]) {
-        if self.printer.json && self.states {
+        if self.printer.json && self.show_status {
             // Standard output is for JSON alone.
-            self.printer.bytes_beside(log);
+            self.printer.stderr_bytes(log);
         } else {
             self.printer.bytes(log);
         }
     }
 
     fn flush(&mut self) {
-        let held = std::mem::take(&mut self.held);
-        if held.is_empty() {
+        let partial_line = std::mem::take(&mut self.partial_line);
+        if partial_line.is_empty() {
             return;
         }
         if let Some(bar) = &self.bar {
-            let line = [overwritten(&held).as_slice(), b"\n"].concat();
+            let line = [collapse_redraws(&partial_line).as_slice(), b"\n"].concat();
             bar.suspend(|| self.printer.bytes(&line));
             self.last_byte = b'\n';
         }
     }
 
-    fn state(&mut self) {
+    fn print_state(&mut self) {
         let detail = self
             .run
             .detail
@@ -213,30 +216,30 @@ impl<'a> Display<'a> {
             .map(|detail| format!(" ({})", plain(detail)))
             .unwrap_or_default();
         let state = format!("{}{detail}", self.printer.err.state(&self.run.state));
-        if self.states && self.bar.is_none() && state != self.shown_state {
-            self.beside(&format!("state: {state}"));
+        if self.show_status && self.bar.is_none() && state != self.shown_state {
+            self.note(&format!("state: {state}"));
             self.shown_state = state;
         }
     }
 
-    fn plain_metrics(&mut self, now: bool) {
-        let due = now
+    fn print_metrics(&mut self, force: bool) {
+        let due = force
             || self
                 .metrics_at
-                .is_none_or(|at| at.elapsed() >= METRICS_EVERY);
-        if !self.unshown || !due || !self.states || self.bar.is_some() {
+                .is_none_or(|at| at.elapsed() >= METRICS_INTERVAL);
+        if !self.metrics_dirty || !due || !self.show_status || self.bar.is_some() {
             return;
         }
-        self.unshown = false;
+        self.metrics_dirty = false;
         self.metrics_at = Some(Instant::now());
         let line = metrics_text(&self.metrics, self.progress.as_ref());
         if !line.is_empty() && line != self.metrics_line {
-            self.beside(&line);
+            self.note(&line);
             self.metrics_line = line;
         }
     }
 
-    fn beside(&self, text: &str) {
+    fn note(&self, text: &str) {
         match &self.bar {
             Some(bar) => bar.suspend(|| self.printer.note(text)),
             None => self.printer.note(text),
@@ -245,7 +248,7 @@ impl<'a> Display<'a> {
 }
 
 /// A line that a bar of the workload's own (tqdm) wrote over and over: only its last state.
-fn overwritten(lines: &[u8]) -> Vec<u8> {
+fn collapse_redraws(lines: &[u8]) -> Vec<u8> {
     let mut shown = Vec::with_capacity(lines.len());
     for line in lines.split_inclusive(|byte| *byte == b'\n') {
         let (text, end) = match line.strip_suffix(b"\n") {
@@ -266,7 +269,7 @@ fn overwritten(lines: &[u8]) -> Vec<u8> {
 fn metrics_text(metrics: &BTreeMap<String, MetricLatest>, progress: Option<&Progress>) -> String {
     let step = metrics
         .iter()
-        .filter(|(key, _)| cli_views::is_own_metric(key))
+        .filter(|(key, _)| cli_views::is_user_metric(key))
         .map(|(_, latest)| latest.step)
         .max();
     let done = progress.map(|progress| format!("{} of {}", progress.done, progress.total));
@@ -284,12 +287,12 @@ fn metrics_text(metrics: &BTreeMap<String, MetricLatest>, progress: Option<&Prog
     }
 }
 
-fn moving_line(
+fn status_line(
     printer: &Printer,
     run: &RunView,
     metrics: &BTreeMap<String, MetricLatest>,
     progress: Option<&Progress>,
-    held: &[u8],
+    partial_line: &[u8],
 ) -> String {
     let mut parts = vec![printer.err.bold(&run.id), printer.err.state(&run.state)];
     match (&run.detail, run.started_us) {
@@ -302,9 +305,9 @@ fn moving_line(
     let line = cli_views::metrics_line(metrics, 4);
     if !line.is_empty() {
         parts.push(line);
-    } else if progress.is_none() && !held.is_empty() {
+    } else if progress.is_none() && !partial_line.is_empty() {
         // A log with no newline is still seen.
-        let tail = Strip::new(false).push(&overwritten(held));
+        let tail = EscapeFilter::new(false).push(&collapse_redraws(partial_line));
         parts.push(
             plain(&String::from_utf8_lossy(&tail))
                 .chars()
@@ -320,15 +323,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bar_of_the_workloads_own_shows_its_last_state() {
+    fn redrawn_line_shows_only_final_state() {
         assert_eq!(
-            overwritten(b"10%\r20%\r30%\ndone\r\n\rnext"),
+            collapse_redraws(b"10%\r20%\r30%\ndone\r\n\rnext"),
             b"30%\ndone\nnext"
         );
     }
 
     #[test]
-    fn metrics_are_one_plain_line() {
+    fn formats_metrics_and_progress_on_one_line() {
         let latest = |value, step| MetricLatest {
             step,
             value,

@@ -2,7 +2,7 @@
 //! asking for the run as it is, the log by the byte it stopped at.
 
 use bytes::{Bytes, BytesMut};
-use cli_client::{Client, why_silent, with_query};
+use cli_client::{Client, describe_transport_error, with_query};
 use cli_output::failure::{Failure, exit};
 use cli_project::pack::Listing;
 use http_body_util::BodyExt;
@@ -15,30 +15,30 @@ use tokio::sync::{mpsc, watch as latest};
 
 /// How long an attached client waits for a platform that has gone: a restart takes seconds, an
 /// upgrade minutes. The run goes on meanwhile either way.
-pub const RECONNECT: Duration = Duration::from_secs(600);
+pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What is shown of a run.
 #[derive(Debug, Clone)]
-pub struct Follow {
+pub struct FollowOptions {
     /// Only this try's log; each in turn where absent.
     pub attempt: Option<u32>,
     /// Which member's log.
-    pub member: u32,
+    pub rank: u32,
     /// Keep terminal escapes.
     pub raw: bool,
     /// States, metrics and a summary too, not the log alone.
     pub summary: bool,
     /// It runs already, and whoever asks was not with it from the start.
-    pub attaches: bool,
+    pub is_attach: bool,
     /// What of this machine's files it was started with, where it was started here.
-    pub sent: Option<Arc<Listing>>,
+    pub uploaded: Option<Arc<Listing>>,
 }
 
 /// What the two connections tell the one that prints.
 #[derive(Debug)]
 pub enum Event {
     /// The run has changed.
-    Seen(Box<WatchLine>),
+    Updated(Box<WatchLine>),
     /// Bytes of the log.
     Log(Bytes),
     /// The log of a further attempt begins.
@@ -46,21 +46,21 @@ pub enum Event {
     /// Nothing more comes of the log; false: some of it could not be had.
     LogEnded(bool),
     /// The connection is gone; it is being made again.
-    Lost,
+    Disconnected,
     /// The run has ended, or cannot be watched.
     Ended(Box<Result<RunView, Failure>>),
 }
 
 /// Between two connections: short enough not to be felt, long enough not to be a storm.
-const AGAIN: Duration = Duration::from_millis(150);
+const RECONNECT_DELAY: Duration = Duration::from_millis(150);
 /// One line of a watch holds one run; a longer one is no line.
-const LONGEST_LINE_BYTES: usize = 16 << 20;
+const MAX_LINE_BYTES: usize = 16 << 20;
 /// Times that the log of an ended attempt is asked for before some of it counts as lost.
-const ASKED_AFTER_END: u32 = 5;
+const MAX_FAILURES_AFTER_END: u32 = 5;
 
 /// How far a log is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Until {
+pub enum ReadUntil {
     /// What there is.
     Now,
     /// Until its member ends.
@@ -70,16 +70,25 @@ pub enum Until {
 }
 
 /// URL path of the log of a member, from the byte `offset` on.
-pub fn log_path(run: &str, attempt: Option<u32>, member: u32, offset: u64, until: Until) -> String {
+pub fn log_path(
+    run: &str,
+    attempt: Option<u32>,
+    rank: u32,
+    offset: u64,
+    until: ReadUntil,
+) -> String {
     let query = [
         ("offset", Some(offset.to_string())),
-        ("follow", (until != Until::Now).then(|| "true".to_owned())),
+        (
+            "follow",
+            (until != ReadUntil::Now).then(|| "true".to_owned()),
+        ),
         (
             "attach",
-            (until == Until::Detached).then(|| "true".to_owned()),
+            (until == ReadUntil::Detached).then(|| "true".to_owned()),
         ),
         ("attempt", attempt.map(|attempt| attempt.to_string())),
-        ("member", Some(member.to_string())),
+        ("member", Some(rank.to_string())),
     ];
     with_query(&format!("/v1/runs/{run}/logs"), &query)
 }
@@ -107,11 +116,11 @@ pub fn client_code(code: Option<i32>) -> u8 {
 pub async fn watch_array(
     client: &Client,
     array: &str,
-    mut each: impl FnMut(&ArrayView),
+    mut on_update: impl FnMut(&ArrayView),
 ) -> Result<ArrayView, Failure> {
     let path = format!("/v1/arrays/{array}/watch");
     watch_until(client, &path, |view: &ArrayView| {
-        each(view);
+        on_update(view);
         view.ended_us.is_some()
     })
     .await
@@ -124,9 +133,9 @@ pub async fn watch_until<T: DeserializeOwned>(
     mut is_last: impl FnMut(&T) -> bool,
 ) -> Result<T, Failure> {
     loop {
-        let mut lines = Lines {
+        let mut lines = LineReader {
             body: client.stream(path).await?,
-            held: BytesMut::new(),
+            buffer: BytesMut::new(),
         };
         while let Some(line) = lines.next().await? {
             let view: T = serde_json::from_slice(&line).map_err(|error| {
@@ -138,7 +147,7 @@ pub async fn watch_until<T: DeserializeOwned>(
                 return Ok(view);
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }
 
@@ -147,17 +156,17 @@ pub async fn watch_until<T: DeserializeOwned>(
 pub async fn watch(
     client: &Client,
     run: &str,
-    until_sent: bool,
-    mut each: impl FnMut(WatchEvent),
+    wait_for_uploads: bool,
+    mut on_update: impl FnMut(WatchEvent),
 ) -> Result<RunView, Failure> {
-    let path = match until_sent {
+    let path = match wait_for_uploads {
         true => format!("/v1/runs/{run}/watch?settling=true"),
         false => format!("/v1/runs/{run}/watch"),
     };
     loop {
-        let mut lines = Lines {
+        let mut lines = LineReader {
             body: client.stream(&path).await?,
-            held: BytesMut::new(),
+            buffer: BytesMut::new(),
         };
         while let Some(line) = lines.next().await? {
             let line: WatchLine = serde_json::from_slice(&line).map_err(|error| {
@@ -167,13 +176,13 @@ pub async fn watch(
             })?;
             let is_last = line.run.ended_us.is_some() && !line.is_settling;
             let ended = is_last.then(|| line.run.clone());
-            each(WatchEvent::Line(Box::new(line)));
+            on_update(WatchEvent::Line(Box::new(line)));
             if let Some(run) = ended {
                 return Ok(run);
             }
         }
-        each(WatchEvent::Broken);
-        tokio::time::sleep(AGAIN).await;
+        on_update(WatchEvent::Disconnected);
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }
 
@@ -183,14 +192,14 @@ pub enum WatchEvent {
     /// A line.
     Line(Box<WatchLine>),
     /// The connection broke; another is made.
-    Broken,
+    Disconnected,
 }
 
 /// Tells every change of a run.
 pub async fn watch_events(
     client: Client,
     run: String,
-    until_sent: bool,
+    wait_for_uploads: bool,
     newest: latest::Sender<RunView>,
     events: mpsc::Sender<Event>,
 ) {
@@ -202,17 +211,21 @@ pub async fn watch_events(
             let event = match event {
                 WatchEvent::Line(line) => {
                     newest.send_replace(line.run.clone());
-                    Event::Seen(line)
+                    Event::Updated(line)
                 }
-                WatchEvent::Broken => Event::Lost,
+                WatchEvent::Disconnected => Event::Disconnected,
             };
             if events.send(event).await.is_err() {
                 return;
             }
         }
     };
-    let watching =
-        async move { watch(&client, &run, until_sent, |event| drop(forward.send(event))).await };
+    let watching = async move {
+        watch(&client, &run, wait_for_uploads, |event| {
+            drop(forward.send(event))
+        })
+        .await
+    };
     let (result, ()) = futures::join!(watching, sending);
     // The receiver goes only when the whole command does.
     let _ = events.send(Event::Ended(Box::new(result))).await;
@@ -222,26 +235,26 @@ pub async fn watch_events(
 pub async fn log_events(
     client: Client,
     run: String,
-    follow: Follow,
-    seen: latest::Receiver<RunView>,
+    follow: FollowOptions,
+    run_state: latest::Receiver<RunView>,
     events: mpsc::Sender<Event>,
 ) {
     let mut reader = LogReader {
-        client: client.with_patience(Duration::from_secs(5)),
+        client: client.with_retry_timeout(Duration::from_secs(5)),
         run,
         follow,
-        seen,
+        run_state,
         events,
     };
-    let whole = reader.read().await;
-    let _ = reader.events.send(Event::LogEnded(whole)).await;
+    let complete = reader.read().await;
+    let _ = reader.events.send(Event::LogEnded(complete)).await;
 }
 
 struct LogReader {
     client: Client,
     run: String,
-    follow: Follow,
-    seen: latest::Receiver<RunView>,
+    follow: FollowOptions,
+    run_state: latest::Receiver<RunView>,
     events: mpsc::Sender<Event>,
 }
 
@@ -253,67 +266,67 @@ impl LogReader {
         }
         // `logs -f` of a run at its third try shows that one; who is attached from the start sees all.
         let newest = self
-            .seen
+            .run_state
             .borrow()
             .attempts
             .last()
             .map_or(1, |attempt| attempt.number);
-        let (mut number, mut whole) = (newest, true);
+        let (mut number, mut complete) = (newest, true);
         loop {
-            let there = self
-                .seen
+            let exists = self
+                .run_state
                 .wait_for(|run| attempt(run, number).is_some() || run.ended_us.is_some())
                 .await
                 .map(|run| attempt(&run, number).is_some());
-            if !matches!(there, Ok(true)) {
-                return whole;
+            if !matches!(exists, Ok(true)) {
+                return complete;
             }
             if number > newest && self.events.send(Event::Attempt(number)).await.is_err() {
-                return whole;
+                return complete;
             }
-            whole &= self.read_attempt(number).await;
+            complete &= self.read_attempt(number).await;
             number += 1;
         }
     }
 
     async fn read_attempt(&mut self, number: u32) -> bool {
         let mut offset = 0;
-        let mut asked_after_end = 0;
+        let mut failures_after_end = 0;
         loop {
             // Read before asking: only a log asked for after the end is known to be whole.
-            let ended = attempt_ended(&self.seen.borrow_and_update(), number);
-            let until = match (ended, self.follow.attaches) {
-                (true, _) => Until::Now,
-                (false, true) => Until::Detached,
-                (false, false) => Until::Ended,
+            let ended = attempt_ended(&self.run_state.borrow_and_update(), number);
+            let until = match (ended, self.follow.is_attach) {
+                (true, _) => ReadUntil::Now,
+                (false, true) => ReadUntil::Detached,
+                (false, false) => ReadUntil::Ended,
             };
-            let path = log_path(&self.run, Some(number), self.follow.member, offset, until);
-            let answered = match self.client.stream(&path).await {
+            let path = log_path(&self.run, Some(number), self.follow.rank, offset, until);
+            let result = match self.client.stream(&path).await {
                 Ok(body) => self.forward(body, &mut offset).await,
                 Err(failure) => Err(failure),
             };
-            match answered {
+            match result {
                 Ok(()) if ended => return true,
                 Ok(()) => {}
                 // An older coordinator does not know what it is to attach.
                 Err(failure)
-                    if self.follow.attaches
+                    if self.follow.is_attach
                         && matches!(failure.exit, exit::ERROR | exit::USAGE) =>
                 {
-                    self.follow.attaches = false;
+                    self.follow.is_attach = false;
                 }
                 // No log, and none will come: it ended before it wrote anything.
                 Err(failure) if ended && failure.exit == exit::NOT_FOUND => return true,
                 Err(_) if ended => {
-                    asked_after_end += 1;
-                    if asked_after_end >= ASKED_AFTER_END {
+                    failures_after_end += 1;
+                    if failures_after_end >= MAX_FAILURES_AFTER_END {
                         return false;
                     }
                 }
                 Err(_) => {}
             }
             // Whatever comes first: news of the run, or a moment.
-            let _ = tokio::time::timeout(AGAIN, self.seen.changed()).await;
+            let _ = tokio::time::timeout(RECONNECT_DELAY, self.run_state.changed()).await;
             if self.events.is_closed() {
                 return false;
             }
@@ -322,7 +335,8 @@ impl LogReader {
 
     async fn forward(&self, mut body: Incoming, offset: &mut u64) -> Result<(), Failure> {
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| Failure::unavailable(why_silent(&error)))?;
+            let frame =
+                frame.map_err(|error| Failure::unavailable(describe_transport_error(&error)))?;
             if let Ok(chunk) = frame.into_data() {
                 *offset += chunk.len() as u64;
                 if self.events.send(Event::Log(chunk)).await.is_err() {
@@ -343,30 +357,30 @@ fn attempt_ended(run: &RunView, number: u32) -> bool {
 }
 
 /// Whole lines of a body.
-struct Lines {
+struct LineReader {
     body: Incoming,
-    held: BytesMut,
+    buffer: BytesMut,
 }
 
-impl Lines {
+impl LineReader {
     /// The next whole line; `None` when the connection has ended or broken. A torn line is dropped: the
     /// next connection begins with the run as it is.
     async fn next(&mut self) -> Result<Option<BytesMut>, Failure> {
         loop {
-            if let Some(end) = self.held.iter().position(|byte| *byte == b'\n') {
-                let line = self.held.split_to(end + 1);
+            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                let line = self.buffer.split_to(end + 1);
                 if line.iter().all(u8::is_ascii_whitespace) {
                     continue;
                 }
                 return Ok(Some(line));
             }
-            if self.held.len() > LONGEST_LINE_BYTES {
+            if self.buffer.len() > MAX_LINE_BYTES {
                 return Err(Failure::error("the watch holds a line longer than 16 MiB"));
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => {
                     if let Ok(chunk) = frame.into_data() {
-                        self.held.extend_from_slice(&chunk);
+                        self.buffer.extend_from_slice(&chunk);
                     }
                 }
                 Some(Err(_)) | None => return Ok(None),

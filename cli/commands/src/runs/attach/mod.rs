@@ -7,7 +7,8 @@ mod display;
 mod follow;
 
 pub use follow::{
-    Follow, RECONNECT, Until, client_code, client_exit, log_path, watch, watch_array, watch_until,
+    FollowOptions, RECONNECT_TIMEOUT, ReadUntil, client_code, client_exit, log_path, watch,
+    watch_array, watch_until,
 };
 
 use crate::costs::cost;
@@ -15,42 +16,47 @@ use cli_client::Client;
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use cli_views::plan;
-use display::Display;
+use display::RunDisplay;
 use follow::Event;
 use platform_proto::http::{CostReport, PipelineView, RunView, TrackedRun};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch as latest};
 
 /// After a run has ended its log follows within moments; a node that is gone never sends the rest.
-const LOG_AFTER_END: Duration = Duration::from_secs(20);
+const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Shows a run until it ends or Ctrl-C is pressed; answers with the run's own exit code.
-pub async fn attach(client: &Client, printer: &Printer, run: RunView, follow: Follow) -> Outcome {
+pub async fn attach(
+    client: &Client,
+    printer: &Printer,
+    run: RunView,
+    follow: FollowOptions,
+) -> Outcome {
     let id = run.id.clone();
     // Enough to keep both connections busy while a terminal scrolls; beyond it they wait.
-    let (events, mut heard) = mpsc::channel(64);
-    let (newest, seen) = latest::channel(run.clone());
-    let patient = client.with_patience(RECONNECT);
-    let watching = tokio::spawn(follow::watch_events(
-        patient,
+    let (events, mut receiver) = mpsc::channel(64);
+    let (newest, run_state) = latest::channel(run.clone());
+    let retrying_client = client.with_retry_timeout(RECONNECT_TIMEOUT);
+    let watch_task = tokio::spawn(follow::watch_events(
+        retrying_client,
         id.clone(),
         // Who reads the log alone has it all before that.
         follow.summary,
         newest,
         events.clone(),
     ));
-    let reading = tokio::spawn(follow::log_events(
+    let log_task = tokio::spawn(follow::log_events(
         client.clone(),
         id.clone(),
         follow.clone(),
-        seen,
+        run_state,
         events,
     ));
-    let mut display = Display::new(printer, &run, &follow);
-    let outcome = show(&mut heard, &mut display).await;
-    watching.abort();
-    reading.abort();
-    let hint = display.close(follow.sent.as_deref());
+    let mut display = RunDisplay::new(printer, &run, &follow);
+    let outcome = display_loop(&mut receiver, &mut display).await;
+    watch_task.abort();
+    log_task.abort();
+    let hint = display.close(follow.uploaded.as_deref());
     match outcome? {
         None => {
             printer.note(&format!(
@@ -72,9 +78,9 @@ pub async fn attach(client: &Client, printer: &Printer, run: RunView, follow: Fo
             }
             if printer.quiet && ended.exit_code.is_none() && ended.state == "failed" {
                 // It never spoke for itself, so its log does not say why.
-                let why = ended.detail.as_deref().unwrap_or("for no reason it gave");
+                let reason = ended.detail.as_deref().unwrap_or("for no reason it gave");
                 printer.failure(
-                    &Failure::error(format!("{id} failed: {why}"))
+                    &Failure::error(format!("{id} failed: {reason}"))
                         .hint(format!("platform runs show {id}")),
                 );
             }
@@ -84,22 +90,22 @@ pub async fn attach(client: &Client, printer: &Printer, run: RunView, follow: Fo
 }
 
 /// The one loop that prints. `None`: detached.
-async fn show(
-    heard: &mut mpsc::Receiver<Event>,
-    display: &mut Display<'_>,
+async fn display_loop(
+    receiver: &mut mpsc::Receiver<Event>,
+    display: &mut RunDisplay<'_>,
 ) -> Result<Option<RunView>, Failure> {
     let mut ended: Option<(RunView, Instant)> = None;
     let mut log_ended = false;
-    let mut beat = tokio::time::interval(Duration::from_millis(200));
-    beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut ticker = tokio::time::interval(Duration::from_millis(200));
+    ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
     loop {
         tokio::select! {
             biased;
             _ = &mut interrupted => return Ok(None),
-            event = heard.recv() => match event {
-                Some(Event::Seen(line)) => display.seen(*line)?,
+            event = receiver.recv() => match event {
+                Some(Event::Updated(line)) => display.update(*line)?,
                 Some(Event::Log(chunk)) => {
                     display.log(&chunk);
                     // The rest is still coming: only silence counts against it.
@@ -108,20 +114,20 @@ async fn show(
                     }
                 }
                 Some(Event::Attempt(number)) => display.attempt(number),
-                Some(Event::Lost) => display.lost(),
-                Some(Event::LogEnded(whole)) => {
+                Some(Event::Disconnected) => display.connection_lost(),
+                Some(Event::LogEnded(complete)) => {
                     log_ended = true;
-                    if !whole {
+                    if !complete {
                         display.log_incomplete();
                     }
                 }
                 Some(Event::Ended(result)) => ended = Some(((*result)?, Instant::now())),
                 None => log_ended = true,
             },
-            _ = beat.tick() => display.beat(),
+            _ = ticker.tick() => display.tick(),
         }
         if let Some((run, since)) = &ended {
-            if !log_ended && since.elapsed() >= LOG_AFTER_END {
+            if !log_ended && since.elapsed() >= LOG_DRAIN_TIMEOUT {
                 display.log_incomplete();
                 log_ended = true;
             }
@@ -135,10 +141,10 @@ async fn show(
 /// The last words. Tracking may be a moment behind the run's end, and may be down: it is waited for
 /// briefly and done without.
 async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
-    let hurried = client.with_patience(Duration::from_millis(300));
+    let short_timeout_client = client.with_retry_timeout(Duration::from_millis(300));
     // What a pipeline has done and cost is in its steps.
     if ended.spec.launch.pipeline.is_some()
-        && let Ok(pipeline) = hurried
+        && let Ok(pipeline) = short_timeout_client
             .get::<PipelineView>(&format!("/v1/pipelines/{}", ended.id))
             .await
     {
@@ -159,15 +165,15 @@ async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
     let cost_path = cost::path("team", now_us.saturating_sub(30 * 86_400_000_000), None);
     loop {
         let (run, tracked, report) = futures::join!(
-            hurried.get::<RunView>(&run_path),
-            hurried.get::<TrackedRun>(&tracked_path),
-            hurried.get::<CostReport>(&cost_path)
+            short_timeout_client.get::<RunView>(&run_path),
+            short_timeout_client.get::<TrackedRun>(&tracked_path),
+            short_timeout_client.get::<CostReport>(&cost_path)
         );
         let run = run.unwrap_or_else(|_| ended.clone());
         let tracking = tracked
             .as_ref()
             .is_ok_and(|tracked| tracked.status == "running");
-        let counted = report.as_ref().map_or(true, |report| {
+        let cost_recorded = report.as_ref().map_or(true, |report| {
             team.is_none_or(|team| {
                 run.cost_micro == 0
                     || report
@@ -176,14 +182,14 @@ async fn summarise(client: &Client, printer: &Printer, ended: &RunView) {
                         .any(|row| row.key == *team && row.cost_micro >= run.cost_micro)
             })
         });
-        if (tracking || !counted) && Instant::now() < deadline {
+        if (tracking || !cost_recorded) && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(40)).await;
             continue;
         }
         printer.text(&plan::summary(
             &run,
             tracked.as_ref().ok(),
-            report.as_ref().ok().filter(|_| counted),
+            report.as_ref().ok().filter(|_| cost_recorded),
             printer.out,
         ));
         return;

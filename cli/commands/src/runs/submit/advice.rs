@@ -22,20 +22,20 @@ const FRAMEWORKS: [(&str, &str); 8] = [
 
 /// The text of a script, and of the modules next to it that it imports.
 #[derive(Debug, Default)]
-pub struct Code {
+pub struct ScriptSource {
     text: String,
     imports: BTreeSet<String>,
 }
 
-impl Code {
+impl ScriptSource {
     /// Reads the files that the command names.
-    pub fn of(folder: &Path, command: &[String]) -> Self {
+    pub fn load(folder: &Path, command: &[String]) -> Self {
         let mut code = Self::default();
         code.add(&command.join(" "));
         let is_script = |word: &&String| {
             [".py", ".sh", ".ipynb"]
                 .iter()
-                .any(|ending| word.ends_with(ending))
+                .any(|extension| word.ends_with(extension))
         };
         let mut files: Vec<_> = command
             .iter()
@@ -103,11 +103,12 @@ impl Code {
     }
 
     fn imports(&self, module: &str) -> bool {
-        let is_it = |name: &String| {
+        let matches_module = |name: &String| {
             name.strip_prefix(module)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
-        self.imports.iter().any(is_it) || module.contains('.') && self.text.contains(module)
+        self.imports.iter().any(matches_module)
+            || module.contains('.') && self.text.contains(module)
     }
 
     fn mentions(&self, words: &[&str]) -> bool {
@@ -116,9 +117,9 @@ impl Code {
 }
 
 /// Warns if the run pays for GPUs that would not train one model together.
-pub fn unused_gpus(spec: &RunSpec, code: &Code) -> Option<String> {
+pub fn unused_gpus(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     let (gpus, nodes) = (spec.gpus.unwrap_or(1), spec.nodes);
-    match launcher::of(spec) {
+    match launcher::detect(spec) {
         Some((launcher, Some(count))) if count < gpus => {
             return Some(format!(
                 "{launcher} starts {count} of {gpus} possible workers per node, and all {gpus} GPUs are charged; omit --nproc-per-node to get one per GPU"
@@ -161,7 +162,7 @@ pub fn unused_gpus(spec: &RunSpec, code: &Code) -> Option<String> {
 }
 
 /// Warns if a preemption would make the run start over.
-pub fn unsaved_work(spec: &RunSpec, code: &Code) -> Option<String> {
+pub fn unsaved_work(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
     let launch = &spec.launch;
     let saves = launch.checkpoint_dir.is_some()
         || launch.pipeline.is_some()
@@ -179,7 +180,7 @@ pub fn unsaved_work(spec: &RunSpec, code: &Code) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn run(command: &str, gpus: u32, nodes: u32, module: &str) -> (RunSpec, Code) {
+    fn run(command: &str, gpus: u32, nodes: u32, module: &str) -> (RunSpec, ScriptSource) {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(
             folder.path().join("train.py"),
@@ -192,12 +193,12 @@ mod tests {
             serde_json::json!({"name": "x", "command": command, "gpus": gpus, "nodes": nodes});
         (
             serde_json::from_value(spec).unwrap(),
-            Code::of(folder.path(), &command),
+            ScriptSource::load(folder.path(), &command),
         )
     }
 
     #[test]
-    fn the_plan_counts_processes_and_names_the_missing_flag() {
+    fn counts_processes_and_suggests_launcher_flag() {
         let wrapped = launcher::wrap("accelerate", &["python".to_owned(), "train.py".to_owned()])
             .unwrap()
             .join(" ");
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_only_writes_a_file_does_not_save_a_checkpoint() {
+    fn plain_file_write_does_not_count_as_checkpoint() {
         for (module, is_warned) in [
             ("torch.save(model, 'a.pt')", true),
             ("run.log_checkpoint('a.pt')", false),

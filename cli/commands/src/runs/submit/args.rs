@@ -1,9 +1,9 @@
 //! Flags of `platform run`, and the spec that they make. `platform.toml` fills in what they leave open.
 
-use super::command::{self, Resolved};
+use super::command::{self, ResolvedCommand};
 use super::pipeline::PipelineArgs;
-use super::storage_args::SavingArgs;
-use super::sweep::{MANY, Sweep};
+use super::storage_args::StorageArgs;
+use super::sweep::{SWEEP_HEADING, Sweep};
 use clap::Args;
 use cli_client::parse::{self, priorities};
 use cli_project::launcher;
@@ -42,11 +42,11 @@ the tables [tags] and [env]; flags win. What git ignores or .platformignore name
 Exits with the workload's own exit code. Ctrl-C detaches: the run goes on.";
 
 const DEVICES: &str = "Devices";
-const PLACE: &str = "Place and order";
+const SCHEDULING: &str = "Place and order";
 const COST: &str = "Cost";
 const WORKLOAD: &str = "Workload";
 const FOLDER: &str = "Folder";
-const HOW: &str = "How to run";
+const EXECUTION: &str = "How to run";
 
 /// Flags of `platform run`.
 #[derive(Debug, Clone, Default, Args)]
@@ -82,32 +82,32 @@ pub struct RunArgs {
     pub memory_mib: Option<u64>,
 
     /// Pool, or several in the order in which they are tried: a100,t4 [default: the server's default pool]
-    #[arg(long, value_name = "POOL[,POOL]", value_parser = parse::pools, help_heading = PLACE)]
+    #[arg(long, value_name = "POOL[,POOL]", value_parser = parse::pools, help_heading = SCHEDULING)]
     pub pool: Option<parse::Pools>,
     /// Higher starts first: low, normal, high or another class of the policy, or -100 to 100
-    #[arg(long, value_name = "CLASS|N", allow_negative_numbers = true, value_parser = priorities::priority, help_heading = PLACE)]
+    #[arg(long, value_name = "CLASS|N", allow_negative_numbers = true, value_parser = priorities::priority, help_heading = SCHEDULING)]
     pub priority: Option<priorities::Priority>,
     /// Never stop it for another run; then it borrows no idle quota either
-    #[arg(long, help_heading = PLACE)]
+    #[arg(long, help_heading = SCHEDULING)]
     pub no_preempt: bool,
     /// `preemptible` of platform.toml, which --no-preempt overrides.
     #[arg(skip)]
     pub preemptible: Option<bool>,
     /// Give it up when it has not started by then, from now: 2h
-    #[arg(long = "start-within", value_name = "TIME", value_parser = parse::duration_ms, help_heading = PLACE)]
+    #[arg(long = "start-within", value_name = "TIME", value_parser = parse::duration_ms, help_heading = SCHEDULING)]
     pub start_within_ms: Option<u64>,
     /// Start once RUN has succeeded, or with RUN:any once it has ended; repeatable
-    #[arg(long = "after", value_name = "RUN[:ok|:any]", value_parser = parse::dependency, conflicts_with = "dev", help_heading = PLACE)]
+    #[arg(long = "after", value_name = "RUN[:ok|:any]", value_parser = parse::dependency, conflicts_with = "dev", help_heading = SCHEDULING)]
     pub after: Vec<String>,
     /// Put the nodes of a gang into as many racks as there are, instead of into as few
-    #[arg(long, help_heading = PLACE)]
+    #[arg(long, help_heading = SCHEDULING)]
     pub spread: bool,
     /// When its node is cut off: fence (stopped there, started elsewhere), keep (goes on there, and nowhere
     /// else), wait (stopped, and started there again), wait:2h (elsewhere after that) [default: fence]
-    #[arg(long, value_name = "MODE", value_parser = parse::on_disconnect, help_heading = PLACE)]
+    #[arg(long, value_name = "MODE", value_parser = parse::on_disconnect, help_heading = SCHEDULING)]
     pub on_disconnect: Option<DisconnectSpec>,
     /// Tenant to charge [default: yours]
-    #[arg(long, value_name = "TENANT", help_heading = PLACE)]
+    #[arg(long, value_name = "TENANT", help_heading = SCHEDULING)]
     pub tenant: Option<String>,
 
     /// Cost tag, repeatable: --tag team=nlp --tag project=search
@@ -150,10 +150,10 @@ pub struct RunArgs {
 
     /// Checkpoints and outputs.
     #[command(flatten)]
-    pub saving: SavingArgs,
+    pub saving: StorageArgs,
 
     /// Many runs of it: 0-99, 0-99%8 (8 at once), 1,3,7 or 0-10:2
-    #[arg(long, value_name = "INDEXES[%N]", conflicts_with_all = ["parameters", "dev"], help_heading = MANY)]
+    #[arg(long, value_name = "INDEXES[%N]", conflicts_with_all = ["parameters", "dev"], help_heading = SWEEP_HEADING)]
     pub array: Option<String>,
     /// A sweep.
     #[command(flatten)]
@@ -170,13 +170,13 @@ pub struct RunArgs {
     pub max_upload_bytes: Option<u64>,
 
     /// Print the run's id and return; come back with `platform logs -f RUN`
-    #[arg(long, short, help_heading = HOW)]
+    #[arg(long, short, help_heading = EXECUTION)]
     pub detach: bool,
     /// Print the plan, submit nothing
-    #[arg(long, conflicts_with_all = ["detach", "dev"], help_heading = HOW)]
+    #[arg(long, conflicts_with_all = ["detach", "dev"], help_heading = EXECUTION)]
     pub dry_run: bool,
     /// Run here and now without the platform, with the same environment variables
-    #[arg(long, conflicts_with = "detach", help_heading = HOW)]
+    #[arg(long, conflicts_with = "detach", help_heading = EXECUTION)]
     pub dev: bool,
 }
 
@@ -185,7 +185,7 @@ impl RunArgs {
     pub fn spec(
         self,
         folder: &Path,
-        resolved: &Resolved,
+        resolved: &ResolvedCommand,
         requirements_path: Option<String>,
     ) -> RunSpec {
         let (priority, priority_class) =

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 
 /// The command to run, and the script within the folder that it names.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Resolved {
+pub struct ResolvedCommand {
     /// Program and arguments.
     pub command: Vec<String>,
     /// The script, relative to the folder.
@@ -19,8 +19,8 @@ pub struct Resolved {
 }
 
 /// Resolves what stands on the command line. `folder` is canonical.
-pub fn resolve(folder: &Path, typed: &[String]) -> Result<Resolved, Failure> {
-    let Some((program, arguments)) = typed.split_first() else {
+pub fn resolve(folder: &Path, input: &[String]) -> Result<ResolvedCommand, Failure> {
+    let Some((program, arguments)) = input.split_first() else {
         return Err(Failure::usage("nothing to run").hint("platform run train.py"));
     };
     let prefix: Option<Vec<String>> = match Path::new(program)
@@ -36,34 +36,34 @@ pub fn resolve(folder: &Path, typed: &[String]) -> Result<Resolved, Failure> {
         _ => None,
     };
     if let Some(prefix) = prefix {
-        let script = within(folder, program)?;
+        let script = relative_script_path(folder, program)?;
         let mut command = prefix;
         command.push(text(&script));
         command.extend_from_slice(arguments);
-        return Ok(Resolved {
+        return Ok(ResolvedCommand {
             command,
             script: Some(script),
         });
     }
-    let mut command = typed.to_vec();
+    let mut command = input.to_vec();
     // A program by a relative path is the folder's own; a bare name is the node's.
     if program.contains('/') && !Path::new(program).is_absolute() {
-        let script = within(folder, program)?;
+        let script = relative_script_path(folder, program)?;
         command[0] = format!("./{}", text(&script));
-        return Ok(Resolved {
+        return Ok(ResolvedCommand {
             command,
             script: Some(script),
         });
     }
-    let Some(at) = script_argument(program, arguments) else {
-        return Ok(Resolved {
+    let Some(index) = script_argument(program, arguments) else {
+        return Ok(ResolvedCommand {
             command,
             script: None,
         });
     };
-    let script = within(folder, &arguments[at])?;
-    command[at + 1] = text(&script);
-    Ok(Resolved {
+    let script = relative_script_path(folder, &arguments[index])?;
+    command[index + 1] = text(&script);
+    Ok(ResolvedCommand {
         command,
         script: Some(script),
     })
@@ -71,20 +71,22 @@ pub fn resolve(folder: &Path, typed: &[String]) -> Result<Resolved, Failure> {
 
 /// What runs a shell script: what its first line says, and bash where that is `sh` or nothing, for people write for bash
 /// and say `sh`. An image without bash has the script run by its `sh`.
-fn shell(folder: &Path, typed: &str) -> Result<Vec<String>, Failure> {
-    let script = folder.join(within(folder, typed)?);
+fn shell(folder: &Path, input: &str) -> Result<Vec<String>, Failure> {
+    let script = folder.join(relative_script_path(folder, input)?);
     let mut start = Vec::new();
     let read = File::open(&script).and_then(|file| {
-        let limit = interpreter::LONGEST_LINE_BYTES as u64;
+        let limit = interpreter::MAX_SHEBANG_BYTES as u64;
         file.take(limit).read_to_end(&mut start)
     });
     read.map_err(|error| Failure::usage(format!("{} cannot be read: {error}", script.display())))?;
-    let mut words = interpreter::of_script(&start)
+    let mut words = interpreter::parse_shebang(&start)
         .unwrap_or_default()
         .into_iter();
-    let named = words.next();
-    let named = named.as_deref().and_then(|named| named.rsplit('/').next());
-    let program = match named {
+    let shebang = words.next();
+    let shebang = shebang
+        .as_deref()
+        .and_then(|shebang| shebang.rsplit('/').next());
+    let program = match shebang {
         None | Some("sh") => "bash",
         Some(other) => other,
     };
@@ -93,7 +95,7 @@ fn shell(folder: &Path, typed: &str) -> Result<Vec<String>, Failure> {
 
 /// Refuses an interpreter that would read its program from standard input: a run has none, so that it would succeed and
 /// have done nothing.
-pub fn check_input(resolved: &Resolved) -> Result<(), Failure> {
+pub fn reject_stdin_program(resolved: &ResolvedCommand) -> Result<(), Failure> {
     let Some((program, arguments)) = resolved.command.split_first() else {
         return Ok(());
     };
@@ -111,7 +113,7 @@ pub fn check_input(resolved: &Resolved) -> Result<(), Failure> {
 }
 
 /// What a script was saved as that its interpreter does not read as meant, as editors and shells of Windows do.
-pub fn misread(folder: &Path, resolved: &Resolved) -> Option<String> {
+pub fn encoding_warning(folder: &Path, resolved: &ResolvedCommand) -> Option<String> {
     let script = resolved.script.as_ref()?;
     let kind = script.extension().and_then(|kind| kind.to_str());
     let text = std::fs::read(folder.join(script)).ok()?;
@@ -135,7 +137,7 @@ pub fn misread(folder: &Path, resolved: &Resolved) -> Option<String> {
 }
 
 /// What `platform run` alone runs: `train.py`, or the folder's only script or notebook.
-pub fn only_script(folder: &Path) -> Result<String, Failure> {
+pub fn default_script(folder: &Path) -> Result<String, Failure> {
     if folder.join("train.py").is_file() {
         return Ok("train.py".to_owned());
     }
@@ -161,20 +163,20 @@ pub fn only_script(folder: &Path) -> Result<String, Failure> {
 /// Where an interpreter's script stands among its arguments, when it has one.
 fn script_argument(program: &str, arguments: &[String]) -> Option<usize> {
     let name = Path::new(program).file_name()?.to_str()?;
-    let values: fn(&str) -> Option<usize> = match name {
-        "bash" | "sh" => values_of_shell,
-        name if name.starts_with("python") => values_of_python,
+    let arity: fn(&str) -> Option<usize> = match name {
+        "bash" | "sh" => shell_option_arity,
+        name if name.starts_with("python") => python_option_arity,
         _ => return None,
     };
-    let mut at = 0;
-    while let Some(option) = arguments.get(at)?.strip_prefix('-') {
-        at += 1 + values(option)?;
+    let mut index = 0;
+    while let Some(option) = arguments.get(index)?.strip_prefix('-') {
+        index += 1 + arity(option)?;
     }
-    Some(at)
+    Some(index)
 }
 
 /// How many words behind an option of a shell are its values, as one is of `-euo pipefail`; absent where no file follows.
-fn values_of_shell(option: &str) -> Option<usize> {
+fn shell_option_arity(option: &str) -> Option<usize> {
     match option {
         "" => None,
         long if long.starts_with('-') => Some(0),
@@ -184,9 +186,9 @@ fn values_of_shell(option: &str) -> Option<usize> {
 }
 
 /// The same of Python, which takes what stands behind such a letter for its value: `-um pytest`, `-Wignore`.
-fn values_of_python(option: &str) -> Option<usize> {
+fn python_option_arity(option: &str) -> Option<usize> {
     let valued = option.find(['c', 'm', 'W', 'X']);
-    match valued.map_or("", |at| &option[at..]) {
+    match valued.map_or("", |index| &option[index..]) {
         _ if option.is_empty() => None,
         "W" | "X" => Some(1),
         runs if runs.starts_with(['c', 'm']) => None,
@@ -199,11 +201,11 @@ fn text(path: &Path) -> String {
 }
 
 /// The path of a script relative to the folder, when it is there and within.
-fn within(folder: &Path, typed: &str) -> Result<PathBuf, Failure> {
-    let path = folder.join(typed);
+fn relative_script_path(folder: &Path, input: &str) -> Result<PathBuf, Failure> {
+    let path = folder.join(input);
     let outside = || {
         Failure::usage(format!(
-            "{typed} lies outside the folder {}",
+            "{input} lies outside the folder {}",
             folder.display()
         ))
         .allowed("a script within the folder, which is what is packed")
@@ -211,8 +213,8 @@ fn within(folder: &Path, typed: &str) -> Result<PathBuf, Failure> {
     };
     // By its text first: what is outside is said to be outside even where it does not exist.
     let mut depth = 0i64;
-    if !Path::new(typed).is_absolute() {
-        for part in Path::new(typed).components() {
+    if !Path::new(input).is_absolute() {
+        for part in Path::new(input).components() {
             match part {
                 Component::ParentDir => depth -= 1,
                 Component::Normal(_) => depth += 1,
@@ -225,25 +227,25 @@ fn within(folder: &Path, typed: &str) -> Result<PathBuf, Failure> {
     }
     match path.canonicalize() {
         Ok(real) if real.is_dir() => {
-            Err(Failure::usage(format!("{typed} is a folder")).hint(there(folder, typed)))
+            Err(Failure::usage(format!("{input} is a folder")).hint(suggest_scripts(folder, input)))
         }
         Ok(real) => real
             .strip_prefix(folder)
             .map(Path::to_path_buf)
             .map_err(|_| outside()),
-        Err(_) if Path::new(typed).is_absolute() && !path.starts_with(folder) => Err(outside()),
+        Err(_) if Path::new(input).is_absolute() && !path.starts_with(folder) => Err(outside()),
         Err(_) => Err(
-            Failure::usage(format!("{typed} is not in the folder {}", folder.display()))
-                .hint(there(folder, typed)),
+            Failure::usage(format!("{input} is not in the folder {}", folder.display()))
+                .hint(suggest_scripts(folder, input)),
         ),
     }
 }
 
 /// What could have been meant.
-fn there(folder: &Path, typed: &str) -> String {
+fn suggest_scripts(folder: &Path, input: &str) -> String {
     let scripts = scripts(folder);
-    if let Some(meant) = parse::nearest(typed, scripts.iter().map(String::as_str)) {
-        return format!("did you mean {meant}?");
+    if let Some(suggestion) = parse::nearest(input, scripts.iter().map(String::as_str)) {
+        return format!("did you mean {suggestion}?");
     }
     match scripts.len() {
         0 => "there is no script in it; -C DIR names another folder".to_owned(),
@@ -274,7 +276,7 @@ fn scripts(folder: &Path) -> Vec<String> {
 }
 
 /// The name a run has by default: its script, and its folder.
-pub fn default_name(folder: &Path, resolved: &Resolved) -> String {
+pub fn default_name(folder: &Path, resolved: &ResolvedCommand) -> String {
     let script = match &resolved.script {
         Some(script) => script.file_stem(),
         None => resolved
@@ -286,7 +288,7 @@ pub fn default_name(folder: &Path, resolved: &Resolved) -> String {
     let words: Vec<String> = parts
         .into_iter()
         .flatten()
-        .map(|part| plain_name(&part.to_string_lossy()))
+        .map(|part| sanitize_name(&part.to_string_lossy()))
         .filter(|part| !part.is_empty())
         .collect();
     if words.is_empty() {
@@ -296,7 +298,7 @@ pub fn default_name(folder: &Path, resolved: &Resolved) -> String {
     }
 }
 
-fn plain_name(text: &str) -> String {
+fn sanitize_name(text: &str) -> String {
     let mapped: String = text
         .to_lowercase()
         .chars()
@@ -316,8 +318,8 @@ mod tests {
     use super::*;
 
     fn folder() -> (tempfile::TempDir, PathBuf) {
-        let kept = tempfile::tempdir().unwrap();
-        let folder = kept.path().canonicalize().unwrap().join("Digits 2");
+        let temp = tempfile::tempdir().unwrap();
+        let folder = temp.path().canonicalize().unwrap().join("Digits 2");
         std::fs::create_dir_all(folder.join("sub")).unwrap();
         let files = [
             ("train.py", ""),
@@ -330,19 +332,19 @@ mod tests {
         for (name, content) in files {
             std::fs::write(folder.join(name), content).unwrap();
         }
-        (kept, folder)
+        (temp, folder)
     }
 
-    fn resolved(folder: &Path, typed: &str) -> Result<String, Failure> {
-        let typed: Vec<String> = typed.split(' ').map(str::to_owned).collect();
-        resolve(folder, &typed).map(|resolved| resolved.command.join(" "))
+    fn resolved(folder: &Path, input: &str) -> Result<String, Failure> {
+        let input: Vec<String> = input.split(' ').map(str::to_owned).collect();
+        resolve(folder, &input).map(|resolved| resolved.command.join(" "))
     }
 
     #[test]
-    fn a_script_a_notebook_and_a_command_each_become_what_they_mean() {
-        let (_kept, folder) = folder();
+    fn resolves_scripts_notebooks_and_programs() {
+        let (_temp, folder) = folder();
         let absolute = folder.join("train.py").display().to_string();
-        for (typed, meant) in [
+        for (input, expected) in [
             ("train.py --lr 0.1", "python train.py --lr 0.1"),
             ("./train.py", "python train.py"),
             (
@@ -359,19 +361,22 @@ mod tests {
             ("echo missing.py", "echo missing.py"),
             (absolute.as_str(), "python train.py"),
         ] {
-            let typed: Vec<String> = if typed.starts_with('/') {
-                vec![typed.to_owned()]
+            let input: Vec<String> = if input.starts_with('/') {
+                vec![input.to_owned()]
             } else {
-                typed.split(' ').map(str::to_owned).collect()
+                input.split(' ').map(str::to_owned).collect()
             };
-            assert_eq!(resolve(&folder, &typed).unwrap().command.join(" "), meant);
+            assert_eq!(
+                resolve(&folder, &input).unwrap().command.join(" "),
+                expected
+            );
         }
     }
 
     #[test]
-    fn an_interpreters_options_are_no_script_and_may_say_that_none_follows() {
-        let (_kept, folder) = folder();
-        for (typed, script) in [
+    fn finds_script_after_interpreter_options() {
+        let (_temp, folder) = folder();
+        for (input, script) in [
             ("bash -lc x.py", None),
             ("bash -ec x.py", None),
             ("sh -xc x.py", None),
@@ -389,56 +394,56 @@ mod tests {
             ("python -Wdefault::ImportWarning train.py", Some("train.py")),
             ("python -B -- train.py -m", Some("train.py")),
         ] {
-            let words: Vec<String> = typed.split(' ').map(str::to_owned).collect();
+            let words: Vec<String> = input.split(' ').map(str::to_owned).collect();
             let resolved = resolve(&folder, &words).unwrap();
-            assert_eq!(resolved.script, script.map(PathBuf::from), "{typed}");
+            assert_eq!(resolved.script, script.map(PathBuf::from), "{input}");
             assert_eq!(resolved.command, words);
         }
     }
 
     #[test]
-    fn a_program_from_standard_input_is_refused() {
-        let check = |typed: &str| {
-            check_input(&Resolved {
-                command: typed.split(' ').map(str::to_owned).collect(),
+    fn rejects_program_read_from_stdin() {
+        let check = |input: &str| {
+            reject_stdin_program(&ResolvedCommand {
+                command: input.split(' ').map(str::to_owned).collect(),
                 script: None,
             })
         };
-        for typed in ["python -", "python3 -u - --lr 1", "/bin/bash -", "sh"] {
-            let refused = check(typed).unwrap_err();
-            assert!(refused.body.message.contains("standard input"), "{typed}");
+        for input in ["python -", "python3 -u - --lr 1", "/bin/bash -", "sh"] {
+            let error = check(input).unwrap_err();
+            assert!(error.body.message.contains("standard input"), "{input}");
         }
-        for typed in [
+        for input in [
             "python -c x",
             "python -m tool -",
             "bash -c x",
             "cat -",
             "cat",
         ] {
-            assert_eq!(check(typed), Ok(()), "{typed}");
+            assert_eq!(check(input), Ok(()), "{input}");
         }
     }
 
     #[test]
-    fn a_script_that_its_interpreter_misreads_is_told() {
-        let (_kept, folder) = folder();
-        let misread = |name: &str, text: &[u8]| {
+    fn warns_about_utf16_and_crlf_scripts() {
+        let (_temp, folder) = folder();
+        let encoding_warning = |name: &str, text: &[u8]| {
             std::fs::write(folder.join(name), text).unwrap();
             let resolved = resolve(&folder, &[name.to_owned()]).unwrap();
-            super::misread(&folder, &resolved).unwrap_or_default()
+            super::encoding_warning(&folder, &resolved).unwrap_or_default()
         };
-        assert!(misread("go.sh", b"#!/bin/bash\r\nset -e\r\n").contains("(LF)"));
-        assert!(misread("./start", b"#!/bin/sh\r\nset -e\r\n").contains("(LF)"));
-        assert!(misread("train.py", b"\xff\xfep\0").contains("UTF-8"));
-        assert_eq!(misread("train.py", b"print(1)\r\n"), "");
-        assert_eq!(misread("go.sh", b"set -e\n"), "");
+        assert!(encoding_warning("go.sh", b"#!/bin/bash\r\nset -e\r\n").contains("(LF)"));
+        assert!(encoding_warning("./start", b"#!/bin/sh\r\nset -e\r\n").contains("(LF)"));
+        assert!(encoding_warning("train.py", b"\xff\xfep\0").contains("UTF-8"));
+        assert_eq!(encoding_warning("train.py", b"print(1)\r\n"), "");
+        assert_eq!(encoding_warning("go.sh", b"set -e\n"), "");
     }
 
     #[test]
     fn a_script_that_is_not_there_says_what_is() {
-        let (_kept, folder) = folder();
-        let shown = |typed: &str| {
-            resolved(&folder, typed)
+        let (_temp, folder) = folder();
+        let shown = |input: &str| {
+            resolved(&folder, input)
                 .unwrap_err()
                 .to_string()
                 .replace(&folder.display().to_string(), "FOLDER")
@@ -451,22 +456,22 @@ mod tests {
             "python /etc/passwd",
             "./sub",
         ]
-        .map(|typed| match resolved(&folder, typed) {
-            Ok(command) => format!("{typed} => {command}\n"),
-            Err(_) => format!("{typed} => {}\n", shown(typed)),
+        .map(|input| match resolved(&folder, input) {
+            Ok(command) => format!("{input} => {command}\n"),
+            Err(_) => format!("{input} => {}\n", shown(input)),
         })
         .concat();
         insta::assert_snapshot!(all);
     }
 
     #[test]
-    fn a_folder_with_one_script_needs_no_command() {
-        let (_kept, folder) = folder();
-        assert_eq!(only_script(&folder).unwrap(), "train.py");
+    fn defaults_to_train_py_or_only_script() {
+        let (_temp, folder) = folder();
+        assert_eq!(default_script(&folder).unwrap(), "train.py");
         std::fs::remove_file(folder.join("train.py")).unwrap();
-        assert_eq!(only_script(&folder).unwrap(), "explore.ipynb");
+        assert_eq!(default_script(&folder).unwrap(), "explore.ipynb");
         std::fs::write(folder.join("other.py"), "").unwrap();
-        insta::assert_snapshot!(only_script(&folder).unwrap_err(), @r"
+        insta::assert_snapshot!(default_script(&folder).unwrap_err(), @r"
         nothing to run was named, and the folder has several scripts
           allowed: explore.ipynb, other.py
           hint: platform run explore.ipynb
@@ -474,10 +479,10 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_named_after_its_script_and_folder() {
-        let (_kept, folder) = folder();
+    fn default_name_combines_script_and_folder() {
+        let (_temp, folder) = folder();
         let name =
-            |typed: &str| default_name(&folder, &resolve(&folder, &[typed.to_owned()]).unwrap());
+            |input: &str| default_name(&folder, &resolve(&folder, &[input.to_owned()]).unwrap());
         assert_eq!(
             [name("train.py"), name("sub/eval.py"), name("echo")],
             ["train-digits-2", "eval-digits-2", "echo-digits-2"]

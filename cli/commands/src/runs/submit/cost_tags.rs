@@ -33,7 +33,7 @@ print(json.dumps(tags))
 "#;
 
 /// Adds the missing cost tags that the script or the caller's tenant tells, and says so. Whether there were any.
-pub async fn complete(
+pub async fn infer_required_tags(
     client: &Client,
     printer: &Printer,
     script: Option<&Path>,
@@ -45,8 +45,8 @@ pub async fn complete(
     ) else {
         return false;
     };
-    let said = match script {
-        Some(script) => said_in(script, None).await.unwrap_or_default(),
+    let script_tags = match script {
+        Some(script) => read_script_tags(script, None).await.unwrap_or_default(),
         None => BTreeMap::new(),
     };
     let tenant = spec.tenant.clone().unwrap_or(whoami.tenant);
@@ -56,7 +56,7 @@ pub async fn complete(
             continue;
         }
         let may_be_tenant = rule.allowed.is_empty() || rule.allowed.contains(&tenant);
-        let (value, source) = match said.get(&key) {
+        let (value, source) = match script_tags.get(&key) {
             Some(value) => (value.clone(), "as the script says"),
             None if key == TEAM && may_be_tenant => (tenant.clone(), "your tenant"),
             None => continue,
@@ -70,12 +70,14 @@ pub async fn complete(
 }
 
 /// Gives the run of a pipeline the tags of its decorator and its name, unless it has others for their keys.
-pub async fn of_pipeline(script: Option<&Path>, spec: &mut RunSpec) {
+pub async fn add_pipeline_tags(script: Option<&Path>, spec: &mut RunSpec) {
     let (Some(script), Some(name)) = (script, &spec.launch.pipeline) else {
         return;
     };
-    let said = said_in(script, Some(name)).await.unwrap_or_default();
-    for (key, value) in said
+    let script_tags = read_script_tags(script, Some(name))
+        .await
+        .unwrap_or_default();
+    for (key, value) in script_tags
         .into_iter()
         .chain([(PIPELINE_TAG.to_owned(), name.clone())])
     {
@@ -84,14 +86,17 @@ pub async fn of_pipeline(script: Option<&Path>, spec: &mut RunSpec) {
 }
 
 /// Nothing where there is no Python, or the script is none.
-async fn said_in(script: &Path, pipeline: Option<&str>) -> Option<BTreeMap<String, String>> {
+async fn read_script_tags(
+    script: &Path,
+    pipeline: Option<&str>,
+) -> Option<BTreeMap<String, String>> {
     let mut python = Command::new("python3");
-    let read = python
+    let output = python
         .args(["-I", "-c", READ_TAGS])
         .arg(script)
         .args(pipeline)
         .output();
-    serde_json::from_slice(&read.await.ok()?.stdout).ok()
+    serde_json::from_slice(&output.await.ok()?.stdout).ok()
 }
 
 #[cfg(test)]
@@ -99,15 +104,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn tags_are_read_where_they_are_written_out() {
+    async fn reads_only_literal_tags_from_script() {
         let folder = tempfile::tempdir().unwrap();
         let script = folder.path().join("train.py");
         let text = "import engineersofai_platform as platform\n\
                     with platform.training_run(name='a', tags={'team': 'growth', 'project': PROJECT, **more}):\n    pass\n";
         std::fs::write(&script, text).unwrap();
-        let said = said_in(&script, None).await.unwrap();
-        assert_eq!(said, [("team".to_owned(), "growth".to_owned())].into());
+        let script_tags = read_script_tags(&script, None).await.unwrap();
+        assert_eq!(
+            script_tags,
+            [("team".to_owned(), "growth".to_owned())].into()
+        );
         std::fs::write(&script, "no Python at all").unwrap();
-        assert_eq!(said_in(&script, None).await, None);
+        assert_eq!(read_script_tags(&script, None).await, None);
     }
 }

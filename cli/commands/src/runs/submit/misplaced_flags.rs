@@ -2,7 +2,7 @@
 //! not know.
 
 use super::args::RunArgs;
-use super::command::Resolved;
+use super::command::ResolvedCommand;
 use clap::Args;
 use cli_output::failure::Failure;
 use cli_views::spec::command_line;
@@ -25,27 +25,32 @@ const RARE_IN_SCRIPTS: [&str; 11] = [
 
 /// Such flags.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Misplaced {
+pub struct MisplacedFlags {
     script: String,
     /// By name, as they were typed: of `--tag` also `team=nlp`.
     flags: BTreeMap<String, Vec<String>>,
 }
 
-impl Misplaced {
+impl MisplacedFlags {
     /// Looks for them in a command that was typed without a `--`.
-    pub fn among(command: &[String], resolved: &Resolved) -> Misplaced {
+    pub fn detect(command: &[String], resolved: &ResolvedCommand) -> MisplacedFlags {
         let run = RunArgs::augment_args(clap::Command::new("run"));
         let mut flags: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for (at, word) in command.iter().enumerate() {
+        for (index, word) in command.iter().enumerate() {
             let flag = word.split_once('=').map_or(word.as_str(), |(flag, _)| flag);
             let name = flag.strip_prefix("--").unwrap_or_default();
             let mut known = run.get_arguments();
-            let Some(known) = known.find(|known| known.get_long() == Some(name) || known.get_aliases().is_some_and(|all| all.contains(&name))) else {
+            let Some(known) = known.find(|known| {
+                known.get_long() == Some(name)
+                    || known.get_aliases().is_some_and(|all| all.contains(&name))
+            }) else {
                 continue;
             };
             // Its value is the next word, unless it stands in this one.
-            let is_apart = flag == word && known.get_action().takes_values();
-            let typed = command[at..].iter().take(1 + usize::from(is_apart));
+            let has_separate_value = flag == word && known.get_action().takes_values();
+            let typed = command[index..]
+                .iter()
+                .take(1 + usize::from(has_separate_value));
             let all = flags.entry(flag.to_owned()).or_default();
             all.extend(typed.cloned());
         }
@@ -53,11 +58,11 @@ impl Misplaced {
             Some(script) => script.to_string_lossy().into_owned(),
             None => resolved.command.first().cloned().unwrap_or_default(),
         };
-        Misplaced { script, flags }
+        MisplacedFlags { script, flags }
     }
 
     /// What is wrong with one that is there, and how it is meant for the platform.
-    fn told(&self, flag: &str) -> Option<(String, String)> {
+    fn diagnose(&self, flag: &str) -> Option<(String, String)> {
         let typed = command_line(self.flags.get(flag)?);
         let script = &self.script;
         Some((
@@ -68,24 +73,26 @@ impl Misplaced {
 
     /// Refuses what would start a run for somebody who only asked.
     pub fn check(&self) -> Result<(), Failure> {
-        match self.told("--dry-run") {
+        match self.diagnose("--dry-run") {
             None => Ok(()),
-            Some((wrong, right)) => Err(Failure::usage(wrong).hint(format!(
-                "{right}; for the script's own, put -- before the script"
+            Some((problem, fix)) => Err(Failure::usage(problem).hint(format!(
+                "{fix}; for the script's own, put -- before the script"
             ))),
         }
     }
 
     /// A refusal that asks for a flag which was typed, but behind the script, says so.
-    pub fn explain(&self, mut refused: Failure) -> Failure {
-        let hint = refused.body.hint.as_deref().unwrap_or_default();
+    pub fn explain(&self, mut error: Failure) -> Failure {
+        let hint = error.body.hint.as_deref().unwrap_or_default();
         // What else is wrong with a flag has its own hint.
-        let asked = hint.strip_prefix("add ").unwrap_or_default();
-        let told = asked.split_whitespace().find_map(|word| self.told(word));
-        if let Some((wrong, right)) = told {
-            refused.body.hint = Some(format!("{wrong}; {right}"));
+        let suggested = hint.strip_prefix("add ").unwrap_or_default();
+        let diagnosis = suggested
+            .split_whitespace()
+            .find_map(|word| self.diagnose(word));
+        if let Some((problem, fix)) = diagnosis {
+            error.body.hint = Some(format!("{problem}; {fix}"));
         }
-        refused
+        error
     }
 
     /// What a person should know of a run that starts all the same. A seed, for instance, is every script's own.
@@ -108,20 +115,20 @@ impl Misplaced {
 mod tests {
     use super::*;
 
-    fn among(typed: &str) -> Misplaced {
+    fn detect(typed: &str) -> MisplacedFlags {
         let words: Vec<String> = typed.split(' ').map(str::to_owned).collect();
-        let resolved = Resolved {
+        let resolved = ResolvedCommand {
             command: words.clone(),
             script: Some("train.py".into()),
         };
-        Misplaced::among(&words, &resolved)
+        MisplacedFlags::detect(&words, &resolved)
     }
 
     #[test]
-    fn a_refusal_for_what_was_typed_behind_the_script_says_where_it_belongs() {
-        let refused = |asks: &str| Failure::error("required cost tag missing: team").hint(asks);
+    fn error_hint_points_out_misplaced_flag() {
+        let error = |hint: &str| Failure::error("required cost tag missing: team").hint(hint);
         let explained = |typed: &str| {
-            let failure = among(typed).explain(refused("add --tag team=VALUE"));
+            let failure = detect(typed).explain(error("add --tag team=VALUE"));
             failure.body.hint.unwrap_or_default()
         };
         assert_eq!(
@@ -130,26 +137,26 @@ mod tests {
              write: platform run --tag team=growth train.py"
         );
         let both = explained("python train.py --tag=team=growth --tag project=x --gpus 2");
-        let right = "platform run --tag=team=growth --tag project=x train.py";
-        assert!(both.ends_with(right), "{both}");
+        let fix = "platform run --tag=team=growth --tag project=x train.py";
+        assert!(both.ends_with(fix), "{both}");
         assert_eq!(explained("train.py --gpus 2"), "add --tag team=VALUE");
     }
 
     #[test]
-    fn a_dry_run_that_was_asked_of_the_script_starts_nothing() {
-        insta::assert_snapshot!(among("train.py --dry-run").check().unwrap_err(), @r"
+    fn rejects_dry_run_flag_after_script() {
+        insta::assert_snapshot!(detect("train.py --dry-run").check().unwrap_err(), @r"
         --dry-run after train.py is an argument of the script
           hint: write: platform run --dry-run train.py; for the script's own, put -- before the script
         ");
-        assert_eq!(among("train.py --dry").check(), Ok(()));
+        assert_eq!(detect("train.py --dry").check(), Ok(()));
     }
 
     #[test]
-    fn flags_that_few_scripts_have_are_told_and_others_are_not() {
-        let warning = among("train.py --pool a100 --seed 1 --gpus 2").warning();
+    fn warns_only_about_flags_rare_in_scripts() {
+        let warning = detect("train.py --pool a100 --seed 1 --gpus 2").warning();
         let expected = "--gpus, --pool after train.py are for the script: flags of the platform stand before it";
         assert_eq!(warning.as_deref(), Some(expected));
         let own = "train.py --lr 3 --seed 1 --model bert gpus -- -C x";
-        assert_eq!(among(own).warning(), None);
+        assert_eq!(detect(own).warning(), None);
     }
 }

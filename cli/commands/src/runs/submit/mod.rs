@@ -11,22 +11,22 @@ pub mod project_file;
 mod storage_args;
 mod sweep;
 
-use super::attach::{self, Follow, array};
+use super::attach::{self, FollowOptions, array};
 use args::RunArgs;
 use cli_client::{Client, Global, Payload};
 use cli_output::failure::{Failure, Outcome, exit};
 use cli_output::{Printer, amounts};
 use cli_project::pack::{self, Listing, Package};
 use cli_views::plan as plan_output;
-use cost_tags::{complete, of_pipeline};
+use cost_tags::{add_pipeline_tags, infer_required_tags};
 use platform_proto::http::{SubmitRequest, SubmitResponse};
-use prepare::Prepared;
+use prepare::PreparedRun;
 use std::sync::Arc;
 
 /// `platform run` without `--dev`.
 pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
     // What is wrong with the folder is said before a server is looked for.
-    let prepared = prepare::prepare(args, is_separated())?;
+    let prepared = prepare::prepare(args, has_separator())?;
     let (client, dry_run) = (&global.client()?, prepared.args.dry_run);
     let code = submit(client, printer, prepared).await?;
     if !dry_run && code != exit::DETACHED {
@@ -36,12 +36,12 @@ pub async fn run(global: &Global, printer: &Printer, args: RunArgs) -> Outcome {
 }
 
 /// Whether the command line has a `--`. The parser leaves no trace of it.
-pub fn is_separated() -> bool {
+pub fn has_separator() -> bool {
     std::env::args_os().any(|word| word == "--")
 }
 
 /// A packed folder, and a request that the platform would admit.
-pub struct Planned {
+pub struct PlannedSubmission {
     /// The request, as a dry run.
     pub request: SubmitRequest,
     /// The answer to it.
@@ -57,9 +57,9 @@ pub struct Planned {
 pub async fn plan_with_package(
     client: &Client,
     printer: &Printer,
-    prepared: Prepared,
-) -> Result<Planned, Failure> {
-    let Prepared {
+    prepared: PreparedRun,
+) -> Result<PlannedSubmission, Failure> {
+    let PreparedRun {
         args,
         mut spec,
         script,
@@ -69,12 +69,12 @@ pub async fn plan_with_package(
     let sweep = args
         .sweep
         .as_ref()
-        .map(|sweep| sweep::request(sweep, fresh_seed()?))
+        .map(|sweep| sweep::request(sweep, random_seed()?))
         .transpose()?;
     let (sweep, seed) = sweep.map_or((None, None), |(request, seed)| (Some(request), seed));
     let (listing, package) = pack_off_thread(listing).await?;
     spec.source_sha256 = Some(package.sha256.clone());
-    of_pipeline(script.as_deref(), &mut spec).await;
+    add_pipeline_tags(script.as_deref(), &mut spec).await;
     let stored = client.has_blob(&package.sha256).await?;
     let upload = plan_output::Upload {
         files: listing.files(),
@@ -101,20 +101,20 @@ pub async fn plan_with_package(
     {
         planned = plan(client, &request, stored).await;
     }
-    let is_refused = |refused: &Failure| refused.exit == exit::REFUSED;
-    if planned.as_ref().is_err_and(is_refused)
-        && complete(client, printer, script.as_deref(), &mut request.spec).await
+    let is_rejected = |error: &Failure| error.exit == exit::REFUSED;
+    if planned.as_ref().is_err_and(is_rejected)
+        && infer_required_tags(client, printer, script.as_deref(), &mut request.spec).await
     {
         planned = plan(client, &request, stored).await;
     }
-    let mut plan = planned.map_err(|refused| misplaced.explain(refused))?;
+    let mut plan = planned.map_err(|error| misplaced.explain(error))?;
     plan.warnings.extend(misplaced.warning());
     plan.warnings.extend(listing.warnings.clone());
-    let code = advice::Code::of(&args.folder, &plan.spec.command);
+    let code = advice::ScriptSource::load(&args.folder, &plan.spec.command);
     plan.warnings.extend(advice::unused_gpus(&plan.spec, &code));
     plan.warnings
         .extend(advice::unsaved_work(&plan.spec, &code).filter(|_| args.dry_run));
-    Ok(Planned {
+    Ok(PlannedSubmission {
         request,
         plan,
         package,
@@ -124,9 +124,9 @@ pub async fn plan_with_package(
 }
 
 /// Plans, uploads what is missing, submits, and watches.
-async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outcome {
+async fn submit(client: &Client, printer: &Printer, prepared: PreparedRun) -> Outcome {
     let (dry_run, detach) = (prepared.args.dry_run, prepared.args.detach);
-    let Planned {
+    let PlannedSubmission {
         mut request,
         plan,
         package,
@@ -142,18 +142,18 @@ async fn submit(client: &Client, printer: &Printer, prepared: Prepared) -> Outco
     }
     printer.note(&plan_output::plan(&plan, Some(&upload), printer.err));
     if !upload.stored {
-        send(client, printer, package).await?;
+        upload_package(client, printer, package).await?;
     }
     request.dry_run = false;
     let submitted: SubmitResponse = client.post("/v1/runs", &request).await?;
     if detach {
-        return leave(printer, &submitted);
+        return print_detached(printer, &submitted);
     }
     watch(client, printer, submitted, Some(listing)).await
 }
 
 /// The id of the run or array that the platform took.
-fn id(submitted: &SubmitResponse) -> Result<&str, Failure> {
+fn submitted_id(submitted: &SubmitResponse) -> Result<&str, Failure> {
     let array = submitted.array.as_ref().map(|array| array.id.as_str());
     let run = submitted.run.as_ref().map(|run| run.id.as_str());
     array.or(run).ok_or_else(|| {
@@ -162,8 +162,8 @@ fn id(submitted: &SubmitResponse) -> Result<&str, Failure> {
 }
 
 /// Names what was submitted, and how to come back to it.
-pub fn leave(printer: &Printer, submitted: &SubmitResponse) -> Outcome {
-    let id = id(submitted)?;
+pub fn print_detached(printer: &Printer, submitted: &SubmitResponse) -> Outcome {
+    let id = submitted_id(submitted)?;
     printer.result(submitted, |_| id.to_owned())?;
     printer.note(&match submitted.array {
         Some(_) => format!("see them with: platform runs list --array {id}"),
@@ -177,9 +177,9 @@ pub async fn watch(
     client: &Client,
     printer: &Printer,
     submitted: SubmitResponse,
-    sent: Option<Listing>,
+    uploaded: Option<Listing>,
 ) -> Outcome {
-    let id = id(&submitted)?;
+    let id = submitted_id(&submitted)?;
     if printer.json {
         printer.event(&submitted)?;
     }
@@ -188,19 +188,19 @@ pub async fn watch(
         (None, Some(run)) => run,
         _ => return array::attach(client, printer, id).await,
     };
-    let follow = Follow {
+    let follow = FollowOptions {
         attempt: None,
-        member: 0,
+        rank: 0,
         raw: false,
         summary: true,
-        attaches: false,
-        sent: sent.map(Arc::new),
+        is_attach: false,
+        uploaded: uploaded.map(Arc::new),
     };
     attach::attach(client, printer, run, follow).await
 }
 
 /// What a drawn sweep begins with when nothing was said.
-fn fresh_seed() -> Result<u64, Failure> {
+fn random_seed() -> Result<u64, Failure> {
     // Short enough to be typed again.
     getrandom::u32()
         .map(u64::from)
@@ -221,27 +221,31 @@ async fn plan(
 ) -> Result<SubmitResponse, Failure> {
     // A package that is not stored yet cannot be named to the server, and is not worth sending before
     // the plan is known to stand.
-    let mut asked = request.clone();
+    let mut dry_run = request.clone();
     if !stored {
-        asked.spec.source_sha256 = None;
-        asked.spec.requirements_path = None;
+        dry_run.spec.source_sha256 = None;
+        dry_run.spec.requirements_path = None;
     }
-    let mut plan: SubmitResponse = client.post("/v1/runs", &asked).await?;
+    let mut plan: SubmitResponse = client.post("/v1/runs", &dry_run).await?;
     plan.spec.source_sha256 = request.spec.source_sha256.clone();
     plan.spec.requirements_path = request.spec.requirements_path.clone();
     Ok(plan)
 }
 
 /// Uploads a packed folder.
-pub async fn send(client: &Client, printer: &Printer, package: Package) -> Result<(), Failure> {
+pub async fn upload_package(
+    client: &Client,
+    printer: &Printer,
+    package: Package,
+) -> Result<(), Failure> {
     let bar = printer.byte_bar(package.packed_bytes, "sending the folder");
-    let moving = bar.clone();
+    let progress_bar = bar.clone();
     let payload = Payload::File {
         file: Arc::new(package.file),
         size_bytes: package.packed_bytes,
-        progress: Arc::new(move |sent| moving.set_position(sent)),
+        progress: Arc::new(move |result| progress_bar.set_position(result)),
     };
-    let sent = client.put_blob(&package.sha256, payload).await;
+    let result = client.put_blob(&package.sha256, payload).await;
     bar.finish_and_clear();
-    sent
+    result
 }

@@ -49,14 +49,14 @@ impl PipelineArgs {
         if self.is_named {
             return Ok(());
         }
-        let script = script_of(command);
+        let script = python_script(command);
         let text = script.and_then(|script| read_text(&folder.join(script)).ok());
-        let what = script
+        let target = script
             .or(command.first().map(String::as_str))
             .unwrap_or_default();
-        match declared_in(text.as_deref().unwrap_or_default()).as_slice() {
+        match pipeline_functions(text.as_deref().unwrap_or_default()).as_slice() {
             [] if self.is_required || self.fresh || !self.arguments.is_empty() => {
-                Err(Failure::usage(format!("{what} has no function with @platform.pipeline"))
+                Err(Failure::usage(format!("{target} has no function with @platform.pipeline"))
                     .hint("name one that the script imports as FILE.py:NAME; run other scripts with: platform run"))
             }
             [] => Ok(()),
@@ -64,16 +64,16 @@ impl PipelineArgs {
                 self.function = Some((*name).to_owned());
                 Ok(())
             }
-            names => Err(Failure::usage(format!("{what} has {} pipelines", names.len()))
+            names => Err(Failure::usage(format!("{target} has {} pipelines", names.len()))
                 .allowed(names.join(", "))
-                .hint(format!("name one: {what}:{}", names[0]))),
+                .hint(format!("name one: {target}:{}", names[0]))),
         }
     }
 
     /// The command for the script's own: the same, unless the script is a pipeline.
-    pub fn command(&self, of_script: &[String]) -> Vec<String> {
+    pub fn command(&self, script_command: &[String]) -> Vec<String> {
         let Some(name) = &self.function else {
-            return of_script.to_vec();
+            return script_command.to_vec();
         };
         let mut command = RUNNER.map(str::to_owned).to_vec();
         command.extend(self.is_named.then(|| format!("--name={name}")));
@@ -83,13 +83,13 @@ impl PipelineArgs {
                 .iter()
                 .map(|(name, value)| format!("--param={name}={value}")),
         );
-        command.extend(of_script.iter().skip(1).cloned());
+        command.extend(script_command.iter().skip(1).cloned());
         command
     }
 }
 
 /// The script of `python SCRIPT.py ARGUMENTS`.
-fn script_of(command: &[String]) -> Option<&str> {
+fn python_script(command: &[String]) -> Option<&str> {
     match command {
         [python, script, ..] if python.starts_with("python") && script.ends_with(".py") => {
             Some(script)
@@ -99,14 +99,14 @@ fn script_of(command: &[String]) -> Option<&str> {
 }
 
 /// The functions at the top level of a script that are pipelines.
-fn declared_in(text: &str) -> Vec<&str> {
-    let is_letter = |letter: char| letter.is_alphanumeric() || letter == '_';
+fn pipeline_functions(text: &str) -> Vec<&str> {
+    let is_identifier_char = |ch: char| ch.is_alphanumeric() || ch == '_';
     let mut names = Vec::new();
     let mut is_decorated = false;
     for line in text.lines() {
         if let Some(decorator) = line.strip_prefix('@') {
             let path = decorator
-                .split(|letter| !is_letter(letter) && letter != '.')
+                .split(|ch| !is_identifier_char(ch) && ch != '.')
                 .next()
                 .unwrap_or_default();
             // Other libraries have decorators of this name, too.
@@ -117,7 +117,7 @@ fn declared_in(text: &str) -> Vec<&str> {
         } else if let Some(rest) = line.strip_prefix("def ")
             && std::mem::take(&mut is_decorated)
         {
-            names.extend(rest.trim_start().split(|letter| !is_letter(letter)).next());
+            names.extend(rest.trim_start().split(|ch| !is_identifier_char(ch)).next());
         }
     }
     names
@@ -132,8 +132,7 @@ fn is_imported(text: &str, name: &str) -> bool {
             true => rest.split(')').next().unwrap_or_default(),
             false => line,
         };
-        let mut words =
-            statement.split(|letter: char| !letter.is_alphanumeric() && !"_*".contains(letter));
+        let mut words = statement.split(|ch: char| !ch.is_alphanumeric() && !"_*".contains(ch));
         words.any(|word| word == name || word == "*")
     })
 }
@@ -143,22 +142,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pipelines_are_found_by_the_decorator_of_this_package_alone() {
-        let ours = "import engineersofai_platform as platform\r\n";
-        for (imports, functions, found) in [
-            (ours, "@platform.pipeline\r\ndef a():\r\n", vec!["a"]),
+    fn detects_only_the_sdk_pipeline_decorator() {
+        let sdk_import = "import engineersofai_platform as platform\r\n";
+        for (imports, functions, expected) in [
+            (sdk_import, "@platform.pipeline\r\ndef a():\r\n", vec!["a"]),
             (
-                ours,
+                sdk_import,
                 "@platform.pipeline(\n    tags={},\n)\n@other\ndef a(x):\ndef b():\n",
                 vec!["a"],
             ),
             (
-                ours,
+                sdk_import,
                 "@platform.step\ndef a():\n@platform.pipeline()\ndef é_1():\n@platform.pipeline\ndef c():\n",
                 vec!["é_1", "c"],
             ),
             (
-                ours,
+                sdk_import,
                 "# @platform.pipeline\ndef a():\n@dsl.pipeline\ndef b():\n@pipeline\ndef c():\n",
                 vec![],
             ),
@@ -179,7 +178,7 @@ mod tests {
             ),
         ] {
             let text = format!("{imports}{functions}");
-            assert_eq!(declared_in(&text), found, "{text}");
+            assert_eq!(pipeline_functions(&text), expected, "{text}");
         }
     }
 }

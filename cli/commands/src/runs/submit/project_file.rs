@@ -48,7 +48,7 @@ const KEYS: [&str; 32] = [
 ];
 
 /// Fills in what the flags leave open from the file of a folder, if there is one.
-pub fn complete(args: RunArgs, folder: &Path) -> Result<RunArgs, Failure> {
+pub fn apply_defaults(args: RunArgs, folder: &Path) -> Result<RunArgs, Failure> {
     let path = folder.join(FILE);
     match path.exists() {
         true => parse(&read_text(&path)?, args),
@@ -67,72 +67,86 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
     // Whole GPUs and a part of one are one choice.
     let has_gpus = args.gpus.is_some() || args.gpu_share_milli.is_some();
     for (key, value) in &table {
-        let read = Key { key, value };
+        let entry = TomlEntry { key, value };
         match key.as_str() {
-            "name" => fill(&mut args.name, read.text()?),
+            "name" => set_default(&mut args.name, entry.text()?),
             "gpus" => {
-                let gpus = read.whole(0, i64::from(u32::MAX))? as u32;
+                let gpus = entry.integer(0, i64::from(u32::MAX))? as u32;
                 args.gpus = args.gpus.or((!has_gpus).then_some(gpus));
             }
             "gpu_fraction" => {
-                let share = read.written(parse::gpu_fraction_milli)?;
+                let share = entry.parse_with(parse::gpu_fraction_milli)?;
                 args.gpu_share_milli = args.gpu_share_milli.or((!has_gpus).then_some(share));
             }
-            "gpu_memory" => fill(&mut args.gpu_memory_mib, read.written(parse::size_mib)?),
-            "gpu_model" => fill(&mut args.gpu_model, read.text()?),
-            "nodes" => fill(&mut args.nodes, read.whole(1, i64::from(u32::MAX))? as u32),
-            "cpus" => fill(&mut args.cpu_milli, read.written(parse::cpus_milli)?),
-            "memory" => fill(&mut args.memory_mib, read.written(parse::size_mib)?),
-            "pool" => fill(&mut args.pool, read.written(parse::pools)?),
-            "model" => fill(&mut args.model, read.text()?),
-            "priority" => fill(&mut args.priority, read.written(priorities::priority)?),
-            "preemptible" => args.preemptible = Some(read.yes_or_no()?),
-            "spread" => args.spread |= read.yes_or_no()?,
+            "gpu_memory" => {
+                set_default(&mut args.gpu_memory_mib, entry.parse_with(parse::size_mib)?)
+            }
+            "gpu_model" => set_default(&mut args.gpu_model, entry.text()?),
+            "nodes" => set_default(
+                &mut args.nodes,
+                entry.integer(1, i64::from(u32::MAX))? as u32,
+            ),
+            "cpus" => set_default(&mut args.cpu_milli, entry.parse_with(parse::cpus_milli)?),
+            "memory" => set_default(&mut args.memory_mib, entry.parse_with(parse::size_mib)?),
+            "pool" => set_default(&mut args.pool, entry.parse_with(parse::pools)?),
+            "model" => set_default(&mut args.model, entry.text()?),
+            "priority" => set_default(&mut args.priority, entry.parse_with(priorities::priority)?),
+            "preemptible" => args.preemptible = Some(entry.boolean()?),
+            "spread" => args.spread |= entry.boolean()?,
             "on_disconnect" => {
-                fill(&mut args.on_disconnect, read.written(parse::on_disconnect)?);
+                set_default(
+                    &mut args.on_disconnect,
+                    entry.parse_with(parse::on_disconnect)?,
+                );
             }
-            "time_limit" => fill(&mut args.time_limit_ms, read.written(parse::duration_ms)?),
-            "retries" => fill(&mut args.retries, read.whole(0, 100)? as u32),
+            "time_limit" => set_default(
+                &mut args.time_limit_ms,
+                entry.parse_with(parse::duration_ms)?,
+            ),
+            "retries" => set_default(&mut args.retries, entry.integer(0, 100)? as u32),
             "start_within" => {
-                fill(&mut args.start_within_ms, read.written(parse::duration_ms)?);
+                set_default(
+                    &mut args.start_within_ms,
+                    entry.parse_with(parse::duration_ms)?,
+                );
             }
-            "warn_before" => fill(&mut args.warn_before, read.written(parse::warning)?),
-            "image" => fill(&mut args.image, read.text()?),
-            "shm_size" => fill(&mut args.shm_size_mib, read.written(parse::size_mib)?),
-            "requirements" => fill(&mut args.requirements, read.text()?),
-            "launcher" => fill(&mut args.launcher, read.written(launcher::name)?),
-            "checkpoint_dir" => fill(
+            "warn_before" => set_default(&mut args.warn_before, entry.parse_with(parse::warning)?),
+            "image" => set_default(&mut args.image, entry.text()?),
+            "shm_size" => set_default(&mut args.shm_size_mib, entry.parse_with(parse::size_mib)?),
+            "requirements" => set_default(&mut args.requirements, entry.text()?),
+            "launcher" => set_default(&mut args.launcher, entry.parse_with(launcher::name)?),
+            "checkpoint_dir" => set_default(
                 &mut args.saving.checkpoint_dir,
-                read.written(relative_path)?,
+                entry.parse_with(relative_path)?,
             ),
-            "checkpoint_every" => fill(
+            "checkpoint_every" => set_default(
                 &mut args.saving.checkpoint_every_ms,
-                read.written(parse::duration_ms)?,
+                entry.parse_with(parse::duration_ms)?,
             ),
-            "keep_checkpoints" => fill(
+            "keep_checkpoints" => set_default(
                 &mut args.saving.keep_checkpoints,
-                read.whole(1, 100)? as u32,
+                entry.integer(1, 100)? as u32,
             ),
-            "allow_restart" => args.saving.allow_restart |= read.yes_or_no()?,
-            "stall_timeout" => fill(
+            "allow_restart" => args.saving.allow_restart |= entry.boolean()?,
+            "stall_timeout" => set_default(
                 &mut args.saving.stall_timeout_ms,
-                read.written(parse::duration_ms)?,
+                entry.parse_with(parse::duration_ms)?,
             ),
             "keep" => {
-                for path in read.list("outputs")? {
+                for path in entry.list("outputs")? {
                     args.saving
                         .keep
-                        .push(relative_path(&path).map_err(|failure| read.refused(failure))?);
+                        .push(relative_path(&path).map_err(|failure| entry.with_context(failure))?);
                 }
             }
-            "no_keep" => args.saving.no_keep |= read.yes_or_no()?,
+            "no_keep" => args.saving.no_keep |= entry.boolean()?,
             // What stands behind counts, so the flags do.
-            "secrets" => drop(args.secrets.splice(0..0, read.list("HF_TOKEN")?)),
-            "tags" => drop(args.tags.splice(0..0, read.strings()?)),
+            "secrets" => drop(args.secrets.splice(0..0, entry.list("HF_TOKEN")?)),
+            "tags" => drop(args.tags.splice(0..0, entry.string_table()?)),
             "env" => {
-                let environment = read.strings()?;
+                let environment = entry.string_table()?;
                 for name in environment.keys() {
-                    parse::environment_name(name).map_err(|failure| read.refused(failure))?;
+                    parse::environment_name(name).map_err(|failure| entry.with_context(failure))?;
                 }
                 args.environment.splice(0..0, environment);
             }
@@ -140,7 +154,7 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
                 let failure = Failure::usage(format!("{FILE} has no key `{unknown}`"))
                     .allowed(KEYS.join(", "));
                 return Err(match parse::nearest(unknown, KEYS) {
-                    Some(meant) => failure.hint(format!("did you mean `{meant}`?")),
+                    Some(suggestion) => failure.hint(format!("did you mean `{suggestion}`?")),
                     None => failure.hint("see `platform run --help`"),
                 });
             }
@@ -155,55 +169,55 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
     Ok(args)
 }
 
-fn fill<T>(flag: &mut Option<T>, value: T) {
+fn set_default<T>(flag: &mut Option<T>, value: T) {
     flag.get_or_insert(value);
 }
 
-struct Key<'a> {
+struct TomlEntry<'a> {
     key: &'a str,
     value: &'a toml::Value,
 }
 
-impl Key<'_> {
-    fn refused(&self, failure: Failure) -> Failure {
+impl TomlEntry<'_> {
+    fn with_context(&self, failure: Failure) -> Failure {
         let mut failure = failure;
         failure.body.message = format!("`{}` in {FILE}: {}", self.key, failure.body.message);
         failure
     }
 
-    fn wrong(&self, allowed: &str) -> Failure {
+    fn invalid(&self, allowed: &str) -> Failure {
         Failure::usage(format!("`{}` in {FILE} is {}", self.key, self.value)).allowed(allowed)
     }
 
     fn text(&self) -> Result<String, Failure> {
         match self.value.as_str() {
             Some(text) if !text.is_empty() => Ok(text.to_owned()),
-            _ => Err(self.wrong("a text that is not empty")),
+            _ => Err(self.invalid("a text that is not empty")),
         }
     }
 
-    fn whole(&self, least: i64, most: i64) -> Result<i64, Failure> {
+    fn integer(&self, min: i64, max: i64) -> Result<i64, Failure> {
         match self.value.as_integer() {
-            Some(number) if (least..=most).contains(&number) => Ok(number),
-            _ => Err(self.wrong(&format!("a whole number, {least} to {most}"))),
+            Some(number) if (min..=max).contains(&number) => Ok(number),
+            _ => Err(self.invalid(&format!("a whole number, {min} to {max}"))),
         }
     }
 
-    fn yes_or_no(&self) -> Result<bool, Failure> {
+    fn boolean(&self) -> Result<bool, Failure> {
         self.value
             .as_bool()
-            .ok_or_else(|| self.wrong("true or false"))
+            .ok_or_else(|| self.invalid("true or false"))
     }
 
     /// A value written as on the command line; a bare number is read as its text.
-    fn written<T>(&self, parse: impl Fn(&str) -> Result<T, Failure>) -> Result<T, Failure> {
+    fn parse_with<T>(&self, parse: impl Fn(&str) -> Result<T, Failure>) -> Result<T, Failure> {
         let text = match self.value {
             toml::Value::String(text) => text.clone(),
             toml::Value::Integer(number) => number.to_string(),
             toml::Value::Float(number) => number.to_string(),
-            _ => return Err(self.wrong("a value as on the command line")),
+            _ => return Err(self.invalid("a value as on the command line")),
         };
-        parse(&text).map_err(|failure| self.refused(failure))
+        parse(&text).map_err(|failure| self.with_context(failure))
     }
 
     fn list(&self, example: &str) -> Result<Vec<String>, Failure> {
@@ -211,14 +225,14 @@ impl Key<'_> {
             let texts = texts.iter().map(|text| text.as_str().map(str::to_owned));
             texts.collect::<Option<Vec<String>>>()
         });
-        texts.ok_or_else(|| self.wrong(&format!("a list of texts, as in [{example:?}]")))
+        texts.ok_or_else(|| self.invalid(&format!("a list of texts, as in [{example:?}]")))
     }
 
-    fn strings(&self) -> Result<BTreeMap<String, String>, Failure> {
+    fn string_table(&self) -> Result<BTreeMap<String, String>, Failure> {
         let table = self
             .value
             .as_table()
-            .ok_or_else(|| self.wrong("a table of texts"))?;
+            .ok_or_else(|| self.invalid("a table of texts"))?;
         table
             .iter()
             .map(|(name, value)| match value {
@@ -246,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_read_as_its_flag_is() {
+    fn parses_keys_like_their_flags() {
         let project = parse(
             "name = 'bert'\ngpu_fraction = 0.5\ngpu_memory = '20G'\ngpu_model = 'A100'\nnodes = 2\ncpus = 4\nmemory = '16G'\npool = 'big'\n\
              model = 'm'\npriority = -5\npreemptible = false\nspread = true\ntime_limit = '2h'\nretries = 1\nimage = 'i'\nrequirements = 'r.txt'\nsecrets = ['HF_TOKEN']\n[tags]\nteam = 'nlp'\n[env]\nSEED = 1\n",
@@ -283,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_wrong_file_is_refused_with_what_was_meant() {
-        let wrong = [
+        let invalid = [
             "gpu = 1",
             "timelimit = '2h'",
             "gpus = -1",
@@ -294,11 +308,11 @@ mod tests {
             "[env]\nPLATFORM_X = '1'",
             "name = ''",
         ];
-        let refused: String = wrong
+        let errors: String = invalid
             .iter()
             .map(|text| format!("{}\n\n", parse(text).expect_err(text)))
             .collect();
-        insta::assert_snapshot!(refused);
+        insta::assert_snapshot!(errors);
         assert_eq!(
             parse("gpus =").unwrap_err().exit,
             cli_output::failure::exit::USAGE

@@ -9,7 +9,7 @@ const HEADING: &str = "Checkpoints and outputs";
 
 /// How a run saves its work.
 #[derive(Debug, Clone, Default, Args)]
-pub struct SavingArgs {
+pub struct StorageArgs {
     /// Save this folder as a checkpoint, and restore it before a later attempt
     #[arg(long, value_name = "DIR", value_parser = relative_path, help_heading = HEADING)]
     pub checkpoint_dir: Option<String>,
@@ -36,7 +36,7 @@ pub struct SavingArgs {
     pub no_keep: bool,
 }
 
-impl SavingArgs {
+impl StorageArgs {
     /// The options, with defaults for all others.
     pub fn options(self) -> LaunchOptions {
         LaunchOptions {

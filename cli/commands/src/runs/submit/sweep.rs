@@ -9,24 +9,24 @@ use serde_json::{Number, Value};
 use std::collections::BTreeMap;
 
 /// The server takes no more; said before a list as long as a product of many is made.
-const MOST_ELEMENTS: u64 = 10_000;
+const MAX_SWEEP_RUNS: u64 = 10_000;
 /// Digits of a drawn decimal: more say nothing to a reader, and nothing to a learning rate.
-const DIGITS: usize = 6;
+const SIGNIFICANT_DIGITS: usize = 6;
 
 /// What a parameter may be.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Values {
+pub enum SearchSpace {
     /// One of these.
-    Listed(Vec<Value>),
+    List(Vec<Value>),
     /// Whole numbers, both ends included.
-    Whole(i64, i64),
+    IntegerRange(i64, i64),
     /// A number between the two; `true`: even in its logarithm.
-    Decimal(f64, f64, bool),
+    FloatRange(f64, f64, bool),
 }
 
 /// How the values of several sweeps are joined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub enum Mode {
+pub enum SweepMode {
     /// Every combination.
     #[default]
     Grid,
@@ -35,87 +35,87 @@ pub enum Mode {
 }
 
 /// Heading of the flags for many runs.
-pub const MANY: &str = "Many at once";
+pub const SWEEP_HEADING: &str = "Many at once";
 
 /// Flags of a sweep.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct Sweep {
     /// A run for each value, repeatable: lr=0.1,0.01 or depth=2..6; {lr} in the command is filled in
-    #[arg(long = "sweep", value_name = "NAME=VALUES", value_parser = parse, conflicts_with = "dev", help_heading = MANY)]
-    pub parameters: Vec<(String, Values)>,
+    #[arg(long = "sweep", value_name = "NAME=VALUES", value_parser = parse, conflicts_with = "dev", help_heading = SWEEP_HEADING)]
+    pub parameters: Vec<(String, SearchSpace)>,
     /// Every combination of the values, or some drawn [default: grid]
-    #[arg(long = "sweep-mode", value_name = "MODE", requires = "parameters", help_heading = MANY)]
-    pub mode: Option<Mode>,
+    #[arg(long = "sweep-mode", value_name = "MODE", requires = "parameters", help_heading = SWEEP_HEADING)]
+    pub mode: Option<SweepMode>,
     /// How many a random sweep draws
-    #[arg(long, value_name = "N", requires = "parameters", help_heading = MANY)]
+    #[arg(long, value_name = "N", requires = "parameters", help_heading = SWEEP_HEADING)]
     pub samples: Option<u32>,
     /// Draw the same ones again [default: fresh, and told]
-    #[arg(long, value_name = "N", requires = "parameters", help_heading = MANY)]
+    #[arg(long, value_name = "N", requires = "parameters", help_heading = SWEEP_HEADING)]
     pub seed: Option<u64>,
     /// How many of a sweep run at once [default: all]
-    #[arg(long = "max-concurrent", alias = "at-most", value_name = "N", requires = "parameters", help_heading = MANY)]
+    #[arg(long = "max-concurrent", alias = "at-most", value_name = "N", requires = "parameters", help_heading = SWEEP_HEADING)]
     pub at_most: Option<u32>,
 }
 
 /// Reads `lr=0.1,0.01`, `depth=2..6`, `lr=0.0001..0.1` and `lr=0.0001..0.1:log`.
-fn parse(text: &str) -> Result<(String, Values), Failure> {
-    let wrong = |why: &str| {
-        Failure::usage(format!("`{text}` is not a sweep: {why}"))
+fn parse(text: &str) -> Result<(String, SearchSpace), Failure> {
+    let invalid = |reason: &str| {
+        Failure::usage(format!("`{text}` is not a sweep: {reason}"))
             .allowed("lr=0.1,0.01, depth=2..6, or drawn: lr=0.0001..0.1, lr=0.0001..0.1:log")
     };
     let (name, values) = text
         .split_once('=')
         .filter(|(name, _)| !name.is_empty())
-        .ok_or_else(|| wrong("it has no name"))?;
+        .ok_or_else(|| invalid("it has no name"))?;
     let values = match values.split_once("..") {
-        None => listed(values).ok_or_else(|| wrong("a value is empty"))?,
-        Some((first, last)) => range(first, last).ok_or_else(|| {
-            wrong("a range goes from a smaller number to a greater one, and :log above 0")
+        None => parse_list(values).ok_or_else(|| invalid("a value is empty"))?,
+        Some((first, last)) => parse_range(first, last).ok_or_else(|| {
+            invalid("a range goes from a smaller number to a greater one, and :log above 0")
         })?,
     };
     Ok((name.to_owned(), values))
 }
 
-fn listed(text: &str) -> Option<Values> {
+fn parse_list(text: &str) -> Option<SearchSpace> {
     text.split(',')
-        .map(|value| (!value.is_empty()).then(|| scalar(value)))
+        .map(|value| (!value.is_empty()).then(|| parse_scalar(value)))
         .collect::<Option<_>>()
-        .map(Values::Listed)
+        .map(SearchSpace::List)
 }
 
 /// A number, true and false are what they look like; everything else is text.
-fn scalar(text: &str) -> Value {
+fn parse_scalar(text: &str) -> Value {
     match serde_json::from_str(text) {
         Ok(value @ (Value::Number(_) | Value::Bool(_))) => value,
         _ => Value::String(text.to_owned()),
     }
 }
 
-fn range(first: &str, last: &str) -> Option<Values> {
+fn parse_range(first: &str, last: &str) -> Option<SearchSpace> {
     let (last, log) = match last.strip_suffix(":log") {
         Some(last) => (last, true),
         None => (last, false),
     };
     if let (false, Ok(first), Ok(last)) = (log, first.parse::<i64>(), last.parse::<i64>()) {
-        return (first <= last).then_some(Values::Whole(first, last));
+        return (first <= last).then_some(SearchSpace::IntegerRange(first, last));
     }
     let (first, last): (f64, f64) = (first.parse().ok()?, last.parse().ok()?);
-    let good = first.is_finite() && last.is_finite() && first < last && (!log || first > 0.0);
-    good.then_some(Values::Decimal(first, last, log))
+    let is_valid = first.is_finite() && last.is_finite() && first < last && (!log || first > 0.0);
+    is_valid.then_some(SearchSpace::FloatRange(first, last, log))
 }
 
 /// One set of parameters for each run. `fresh_seed` is drawn when none was given, and told.
-pub fn request(sweep: &Sweep, fresh_seed: u64) -> Result<(SweepRequest, Option<u64>), Failure> {
+pub fn request(sweep: &Sweep, default_seed: u64) -> Result<(SweepRequest, Option<u64>), Failure> {
     let mut seen = std::collections::BTreeSet::new();
-    if let Some((twice, _)) = sweep.parameters.iter().find(|(name, _)| !seen.insert(name)) {
+    if let Some((duplicate, _)) = sweep.parameters.iter().find(|(name, _)| !seen.insert(name)) {
         return Err(
-            Failure::usage(format!("parameter {twice} is swept twice")).hint(format!(
-                "give all of its values at once: --sweep {twice}=A,B"
+            Failure::usage(format!("parameter {duplicate} is swept twice")).hint(format!(
+                "give all of its values at once: --sweep {duplicate}=A,B"
             )),
         );
     }
     let (parameters, seed) = match sweep.mode.unwrap_or_default() {
-        Mode::Grid => {
+        SweepMode::Grid => {
             if sweep.samples.is_some() || sweep.seed.is_some() {
                 return Err(
                     Failure::usage("a grid has every combination, and draws none")
@@ -124,17 +124,17 @@ pub fn request(sweep: &Sweep, fresh_seed: u64) -> Result<(SweepRequest, Option<u
             }
             (grid(&sweep.parameters)?, None)
         }
-        Mode::Random => {
+        SweepMode::Random => {
             let samples = sweep
                 .samples
-                .filter(|samples| (1..=MOST_ELEMENTS).contains(&u64::from(*samples)))
+                .filter(|samples| (1..=MAX_SWEEP_RUNS).contains(&u64::from(*samples)))
                 .ok_or_else(|| {
                     Failure::usage("a random sweep wants to know how many to draw")
-                        .allowed(format!("--samples 1 to {MOST_ELEMENTS}"))
+                        .allowed(format!("--samples 1 to {MAX_SWEEP_RUNS}"))
                         .hint("--sweep-mode random --samples 20")
                 })?;
-            let seed = sweep.seed.unwrap_or(fresh_seed);
-            (drawn(&sweep.parameters, samples, seed), Some(seed))
+            let seed = sweep.seed.unwrap_or(default_seed);
+            (sample_sets(&sweep.parameters, samples, seed), Some(seed))
         }
     };
     let request = SweepRequest {
@@ -144,15 +144,15 @@ pub fn request(sweep: &Sweep, fresh_seed: u64) -> Result<(SweepRequest, Option<u
     Ok((request, seed))
 }
 
-type Sets = Vec<BTreeMap<String, Value>>;
+type ParameterSets = Vec<BTreeMap<String, Value>>;
 
-fn grid(parameters: &[(String, Values)]) -> Result<Sets, Failure> {
+fn grid(parameters: &[(String, SearchSpace)]) -> Result<ParameterSets, Failure> {
     let mut count: u64 = 1;
     for (name, values) in parameters {
-        let of_one = match values {
-            Values::Listed(listed) => listed.len() as u64,
-            Values::Whole(first, last) => last.abs_diff(*first).saturating_add(1),
-            Values::Decimal(..) => {
+        let value_count = match values {
+            SearchSpace::List(listed) => listed.len() as u64,
+            SearchSpace::IntegerRange(first, last) => last.abs_diff(*first).saturating_add(1),
+            SearchSpace::FloatRange(..) => {
                 return Err(Failure::usage(format!(
                     "{name} is a range of decimals, which has no grid"
                 ))
@@ -160,19 +160,19 @@ fn grid(parameters: &[(String, Values)]) -> Result<Sets, Failure> {
                 .hint("or draw from it: --sweep-mode random --samples 20"));
             }
         };
-        count = count.saturating_mul(of_one);
+        count = count.saturating_mul(value_count);
     }
-    if count > MOST_ELEMENTS {
+    if count > MAX_SWEEP_RUNS {
         return Err(Failure::usage(format!("the grid has {count} combinations"))
-            .allowed(format!("at most {MOST_ELEMENTS}"))
+            .allowed(format!("at most {MAX_SWEEP_RUNS}"))
             .hint("draw some of them: --sweep-mode random --samples 100"));
     }
-    let mut sets: Sets = vec![BTreeMap::new()];
+    let mut sets: ParameterSets = vec![BTreeMap::new()];
     for (name, values) in parameters {
         let values: Vec<Value> = match values {
-            Values::Listed(listed) => listed.clone(),
-            Values::Whole(first, last) => (*first..=*last).map(Value::from).collect(),
-            Values::Decimal(..) => Vec::new(),
+            SearchSpace::List(listed) => listed.clone(),
+            SearchSpace::IntegerRange(first, last) => (*first..=*last).map(Value::from).collect(),
+            SearchSpace::FloatRange(..) => Vec::new(),
         };
         sets = sets
             .iter()
@@ -188,8 +188,8 @@ fn grid(parameters: &[(String, Values)]) -> Result<Sets, Failure> {
     Ok(sets)
 }
 
-fn drawn(parameters: &[(String, Values)], samples: u32, seed: u64) -> Sets {
-    let mut random = Random(seed);
+fn sample_sets(parameters: &[(String, SearchSpace)], samples: u32, seed: u64) -> ParameterSets {
+    let mut random = SplitMix64(seed);
     (0..samples)
         .map(|_| {
             parameters
@@ -201,9 +201,9 @@ fn drawn(parameters: &[(String, Values)], samples: u32, seed: u64) -> Sets {
 }
 
 /// SplitMix64 (Steele, Lea and Flood, OOPSLA 2014): small, and the same on every machine.
-struct Random(u64);
+struct SplitMix64(u64);
 
-impl Random {
+impl SplitMix64 {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -222,26 +222,26 @@ impl Random {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    fn value(&mut self, values: &Values) -> Value {
+    fn value(&mut self, values: &SearchSpace) -> Value {
         match values {
-            Values::Listed(listed) => {
-                let which = usize::try_from(self.below(listed.len().max(1) as u128)).unwrap_or(0);
-                listed.get(which).cloned().unwrap_or(Value::Null)
+            SearchSpace::List(listed) => {
+                let index = usize::try_from(self.below(listed.len().max(1) as u128)).unwrap_or(0);
+                listed.get(index).cloned().unwrap_or(Value::Null)
             }
-            Values::Whole(first, last) => {
+            SearchSpace::IntegerRange(first, last) => {
                 let span = u128::from(last.abs_diff(*first)) + 1;
                 let value = i128::from(*first) + i128::try_from(self.below(span)).unwrap_or(0);
                 Value::from(i64::try_from(value).unwrap_or(*last))
             }
-            Values::Decimal(first, last, log) => {
+            SearchSpace::FloatRange(first, last, log) => {
                 let unit = self.unit();
-                let drawn = if *log {
+                let sample = if *log {
                     (first.ln() + (last.ln() - first.ln()) * unit).exp()
                 } else {
                     first + (last - first) * unit
                 };
-                let short = format!("{drawn:.*e}", DIGITS - 1);
-                let rounded = short.parse::<f64>().unwrap_or(drawn).clamp(*first, *last);
+                let short = format!("{sample:.*e}", SIGNIFICANT_DIGITS - 1);
+                let rounded = short.parse::<f64>().unwrap_or(sample).clamp(*first, *last);
                 Number::from_f64(rounded).map_or(Value::Null, Value::Number)
             }
         }
@@ -253,7 +253,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn sweep(texts: &[&str], mode: Mode) -> Sweep {
+    fn sweep(texts: &[&str], mode: SweepMode) -> Sweep {
         Sweep {
             parameters: texts
                 .iter()
@@ -265,20 +265,20 @@ mod tests {
     }
 
     #[test]
-    fn values_are_what_they_look_like() {
+    fn parses_lists_and_ranges() {
         for (text, values) in [
             (
                 "lr=0.1,1e-2,3",
-                Values::Listed(vec![json!(0.1), json!(0.01), json!(3)]),
+                SearchSpace::List(vec![json!(0.1), json!(0.01), json!(3)]),
             ),
             (
                 "name=adam,true,007",
-                Values::Listed(vec![json!("adam"), json!(true), json!("007")]),
+                SearchSpace::List(vec![json!("adam"), json!(true), json!("007")]),
             ),
-            ("depth=2..6", Values::Whole(2, 6)),
-            ("shift=-3..-1", Values::Whole(-3, -1)),
-            ("lr=0.1..0.5", Values::Decimal(0.1, 0.5, false)),
-            ("lr=1e-4..1:log", Values::Decimal(1e-4, 1.0, true)),
+            ("depth=2..6", SearchSpace::IntegerRange(2, 6)),
+            ("shift=-3..-1", SearchSpace::IntegerRange(-3, -1)),
+            ("lr=0.1..0.5", SearchSpace::FloatRange(0.1, 0.5, false)),
+            ("lr=1e-4..1:log", SearchSpace::FloatRange(1e-4, 1.0, true)),
         ] {
             assert_eq!(parse(text).map(|(_, values)| values), Ok(values), "{text}");
         }
@@ -299,9 +299,9 @@ mod tests {
     }
 
     #[test]
-    fn a_grid_is_every_combination_the_last_named_fastest() {
+    fn grid_varies_last_parameter_fastest() {
         let (request, seed) =
-            request(&sweep(&["lr=0.1,0.01", "depth=2..3"], Mode::Grid), 7).expect("a grid");
+            request(&sweep(&["lr=0.1,0.01", "depth=2..3"], SweepMode::Grid), 7).expect("a grid");
         assert_eq!(
             serde_json::to_value(&request.parameters).expect("JSON"),
             json!([
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drawn_sweep_keeps_to_its_bounds_and_can_be_repeated() {
+    fn random_sweep_is_bounded_and_reproducible() {
         let mut random = sweep(
             &[
                 "lr=0.0001..0.1:log",
@@ -323,7 +323,7 @@ mod tests {
                 "kind=a,b",
                 "wide=-9223372036854775808..9223372036854775807",
             ],
-            Mode::Random,
+            SweepMode::Random,
         );
         random.samples = Some(500);
         let (first, seed) = request(&random, 41).expect("a sweep");
@@ -348,42 +348,47 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sweep_is_said_before_anything_is_made() {
-        let with = |texts: &[&str], mode, samples, seed| {
-            let asked = Sweep {
+    fn rejects_invalid_sweep_before_expanding_it() {
+        let error_for = |texts: &[&str], mode, samples, seed| {
+            let args = Sweep {
                 samples,
                 seed,
                 ..sweep(texts, mode)
             };
-            request(&asked, 1).expect_err("no sweep").body.message
+            request(&args, 1).expect_err("no sweep").body.message
         };
-        for (said, message) in [
+        for (actual, message) in [
             (
-                with(&["a=1,2", "a=3"], Mode::Grid, None, None),
+                error_for(&["a=1,2", "a=3"], SweepMode::Grid, None, None),
                 "parameter a is swept twice",
             ),
             (
-                with(&["a=1..1000000", "b=1..1000000"], Mode::Grid, None, None),
+                error_for(
+                    &["a=1..1000000", "b=1..1000000"],
+                    SweepMode::Grid,
+                    None,
+                    None,
+                ),
                 "the grid has 1000000000000 combinations",
             ),
             (
-                with(&["a=0.1..0.2"], Mode::Grid, None, None),
+                error_for(&["a=0.1..0.2"], SweepMode::Grid, None, None),
                 "a is a range of decimals, which has no grid",
             ),
             (
-                with(&["a=1,2"], Mode::Grid, Some(3), None),
+                error_for(&["a=1,2"], SweepMode::Grid, Some(3), None),
                 "a grid has every combination, and draws none",
             ),
             (
-                with(&["a=1,2"], Mode::Random, None, None),
+                error_for(&["a=1,2"], SweepMode::Random, None, None),
                 "a random sweep wants to know how many to draw",
             ),
             (
-                with(&["a=1,2"], Mode::Random, Some(1_000_000), None),
+                error_for(&["a=1,2"], SweepMode::Random, Some(1_000_000), None),
                 "a random sweep wants to know how many to draw",
             ),
         ] {
-            assert_eq!(said, message);
+            assert_eq!(actual, message);
         }
     }
 }

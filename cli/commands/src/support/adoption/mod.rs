@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use cli_client::{Client, parse, with_query};
 use cli_output::Printer;
 use cli_output::failure::{Outcome, exit};
-use platform_proto::http::{AdoptionReport, FromBooks};
+use platform_proto::http::{AdoptionReport, ReportWithGaps};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -26,12 +26,12 @@ Examples:
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub struct Adoption {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<AdoptionCommand>,
     /// From when: 7d, 12h, 2026-11-01, 2026-11-01T08:30 (the platform's time zone)
-    #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = parse::moment_text)]
+    #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = parse::timestamp_text)]
     pub since: String,
     /// Until when [default: now]
-    #[arg(long, value_name = "WHEN", value_parser = parse::moment_text)]
+    #[arg(long, value_name = "WHEN", value_parser = parse::timestamp_text)]
     pub until: Option<String>,
     /// How to print it
     #[arg(long, value_name = "FORMAT", default_value = "table")]
@@ -39,7 +39,7 @@ pub struct Adoption {
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum AdoptionCommand {
     /// Print the weekly or quarterly adoption report
     Report(report::Report),
     /// Record activity that took place outside the platform
@@ -50,8 +50,8 @@ enum Verb {
 /// Runs one of its subcommands, or without one prints the share of GPU time.
 pub async fn run(client: &Client, printer: &Printer, args: Adoption) -> Outcome {
     match args.verb {
-        Some(Verb::Report(args)) => report::run(client, printer, args).await,
-        Some(Verb::Note(verb)) => note::run(client, printer, verb).await,
+        Some(AdoptionCommand::Report(args)) => report::run(client, printer, args).await,
+        Some(AdoptionCommand::Note(subcommand)) => note::run(client, printer, subcommand).await,
         None => gpu_time(client, printer, args).await,
     }
 }
@@ -64,7 +64,7 @@ async fn gpu_time(client: &Client, printer: &Printer, args: Adoption) -> Outcome
         ("until_us", Some(until_us.to_string())),
     ];
     let path = with_query("/v1/adoption", &query);
-    let report: FromBooks<AdoptionReport> = client.get(&path).await?;
+    let report: ReportWithGaps<AdoptionReport> = client.get(&path).await?;
     let text = |paint| cli_views::adoption(&report.report, paint);
     print(printer, args.format, &report, text, cli_views::adoption_csv)?;
     Ok(exit::DONE)

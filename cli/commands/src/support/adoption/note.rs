@@ -6,7 +6,7 @@ use cli_output::Printer;
 use cli_output::failure::Outcome;
 use platform_proto::http::{NoteKind, NoteList, NoteRequest, NoteView};
 
-const NOTES: &str = "/v1/adoption/notes";
+const NOTES_PATH: &str = "/v1/adoption/notes";
 
 /// Examples of `platform adoption note`.
 pub const EXAMPLES: &str = "\
@@ -20,11 +20,11 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub enum Note {
     /// Record models that were deployed without the platform
-    Deployment(Counted),
+    Deployment(NoteArgs),
     /// Record untracked experiments that ran on other machines
-    Experiment(Counted),
+    Experiment(NoteArgs),
     /// Record help requests made by chat, e-mail or in person
-    Help(Counted),
+    Help(NoteArgs),
     /// List notes, newest first
     List,
     /// Remove a note
@@ -37,7 +37,7 @@ pub enum Note {
 
 /// What a note says.
 #[derive(Debug, Args)]
-pub struct Counted {
+pub struct NoteArgs {
     /// What it was
     #[arg(value_name = "TEXT")]
     text: Option<String>,
@@ -50,17 +50,17 @@ pub struct Counted {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: Note) -> Outcome {
-    let (kind, counted) = match verb {
-        Note::Deployment(counted) => (NoteKind::Deployment, counted),
-        Note::Experiment(counted) => (NoteKind::Experiment, counted),
-        Note::Help(counted) => (NoteKind::Help, counted),
+pub async fn run(client: &Client, printer: &Printer, subcommand: Note) -> Outcome {
+    let (kind, args) = match subcommand {
+        Note::Deployment(args) => (NoteKind::Deployment, args),
+        Note::Experiment(args) => (NoteKind::Experiment, args),
+        Note::Help(args) => (NoteKind::Help, args),
         Note::List => {
-            let list: NoteList = client.get(NOTES).await?;
+            let list: NoteList = client.get(NOTES_PATH).await?;
             return printer.finish(&list, |paint| cli_views::adoption_notes(&list, paint));
         }
         Note::Remove { number } => {
-            let note: NoteView = client.delete(&format!("{NOTES}/{number}")).await?;
+            let note: NoteView = client.delete(&format!("{NOTES_PATH}/{number}")).await?;
             return printer.finish(&note, |_| {
                 format!("removed {}", cli_views::adoption_note(&note))
             });
@@ -68,11 +68,11 @@ pub async fn run(client: &Client, printer: &Printer, verb: Note) -> Outcome {
     };
     let request = NoteRequest {
         kind,
-        count: counted.count,
-        date: counted.date,
-        text: counted.text.unwrap_or_default(),
+        count: args.count,
+        date: args.date,
+        text: args.text.unwrap_or_default(),
     };
-    let note: NoteView = client.post(NOTES, &request).await?;
+    let note: NoteView = client.post(NOTES_PATH, &request).await?;
     printer.finish(&note, |_| {
         format!("added {}", cli_views::adoption_note(&note))
     })

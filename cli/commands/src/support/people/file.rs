@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Far more than the largest directory takes.
-const LARGEST_FILE_BYTES: u64 = 16 << 20;
+const MAX_FILE_BYTES: u64 = 16 << 20;
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Rows within which the heading must come: exports often begin with a title.
-const HEADING_WITHIN: usize = 20;
+const HEADER_SEARCH_ROWS: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Column {
@@ -27,9 +27,9 @@ enum Column {
 
 impl Column {
     /// Letter case, spaces and punctuation of a heading do not matter.
-    fn named(heading: &str) -> Option<Self> {
-        let letters = heading.chars().filter(|letter| letter.is_alphanumeric());
-        Some(match letters.collect::<String>().to_lowercase().as_str() {
+    fn from_header(header: &str) -> Option<Self> {
+        let chars = header.chars().filter(|ch| ch.is_alphanumeric());
+        Some(match chars.collect::<String>().to_lowercase().as_str() {
             "user" | "username" | "login" => Self::User,
             "name" | "fullname" | "displayname" => Self::Name,
             "email" | "mail" | "emailaddress" | "workemail" => Self::Email,
@@ -41,7 +41,7 @@ impl Column {
         })
     }
 
-    fn identifies(self) -> bool {
+    fn is_identifier(self) -> bool {
         matches!(self, Self::User | Self::Email)
     }
 }
@@ -58,17 +58,17 @@ pub struct PeopleFile {
 /// Reads a file. Errors name it.
 pub fn read(path: &Path) -> Result<PeopleFile, Failure> {
     let bytes = path.metadata().map_err(on_path("read", path))?.len();
-    let parsed = match bytes > LARGEST_FILE_BYTES {
+    let parsed = match bytes > MAX_FILE_BYTES {
         true => Err(Failure::usage(format!("it has {bytes} bytes"))
-            .allowed(format!("at most {} MiB", LARGEST_FILE_BYTES >> 20))),
+            .allowed(format!("at most {} MiB", MAX_FILE_BYTES >> 20))),
         false => parse(&read_text(path)?),
     };
-    parsed.map_err(within(path.display().to_string()))
+    parsed.map_err(with_context(path.display().to_string()))
 }
 
-fn within(place: String) -> impl FnOnce(Failure) -> Failure {
+fn with_context(context: String) -> impl FnOnce(Failure) -> Failure {
     move |mut failure| {
-        failure.body.message = format!("{place}: {}", failure.body.message);
+        failure.body.message = format!("{context}: {}", failure.body.message);
         failure
     }
 }
@@ -91,13 +91,13 @@ fn rows(text: &str, separator: u8) -> impl Iterator<Item = (u64, StringRecord)> 
 }
 
 /// The separator and the row with the most known headings; of equal ones the first.
-fn find_heading(text: &str) -> Option<(u8, usize)> {
+fn find_header(text: &str) -> Option<(u8, usize)> {
     let candidates = SEPARATORS.into_iter().flat_map(|separator| {
-        let rows = rows(text, separator).take(HEADING_WITHIN).enumerate();
+        let rows = rows(text, separator).take(HEADER_SEARCH_ROWS).enumerate();
         rows.filter_map(move |(index, (_, row))| {
-            let known: Vec<Column> = row.iter().filter_map(Column::named).collect();
-            let is_heading = known.iter().any(|column| column.identifies());
-            is_heading.then_some((std::cmp::Reverse(known.len()), index, separator))
+            let known: Vec<Column> = row.iter().filter_map(Column::from_header).collect();
+            let is_header = known.iter().any(|column| column.is_identifier());
+            is_header.then_some((std::cmp::Reverse(known.len()), index, separator))
         })
     });
     let best = candidates.min_by_key(|(known, index, _)| (*known, *index));
@@ -106,35 +106,35 @@ fn find_heading(text: &str) -> Option<(u8, usize)> {
 
 fn parse(text: &str) -> Result<PeopleFile, Failure> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let no_heading = || {
+    let no_header = || {
         Failure::usage("no heading has the column user or email")
             .allowed("CSV with columns of: user, name, email, team, os_users, joined, left")
     };
-    let (separator, index) = find_heading(&text).ok_or_else(no_heading)?;
+    let (separator, index) = find_header(&text).ok_or_else(no_header)?;
     let mut rows = rows(&text, separator).skip(index);
-    let (_, heading) = rows.next().ok_or_else(no_heading)?;
+    let (_, header) = rows.next().ok_or_else(no_header)?;
     let (mut columns, mut ignored) = (BTreeMap::new(), Vec::new());
-    for (place, title) in heading
+    for (position, title) in header
         .iter()
         .enumerate()
         .filter(|(_, title)| !title.is_empty())
     {
-        match Column::named(title).map(|column| columns.insert(column, place)) {
+        match Column::from_header(title).map(|column| columns.insert(column, position)) {
             None => ignored.push(title.to_owned()),
             Some(None) => {}
             Some(Some(other)) => {
                 let message = format!(
                     "the columns {:?} and {title:?} mean the same",
-                    &heading[other]
+                    &header[other]
                 );
                 return Err(Failure::usage(message).hint("rename or remove one of them"));
             }
         }
     }
     let mut people: BTreeMap<String, (u64, PersonRow)> = BTreeMap::new();
-    for (line, row) in rows.filter(|(_, row)| *row != heading) {
-        let person =
-            person(&row, &columns, heading.len()).map_err(within(format!("line {line}")))?;
+    for (line, row) in rows.filter(|(_, row)| *row != header) {
+        let person = parse_person(&row, &columns, header.len())
+            .map_err(with_context(format!("line {line}")))?;
         match people.get(&person.user) {
             Some((first, known)) if *known != person => {
                 let message = format!(
@@ -154,7 +154,7 @@ fn parse(text: &str) -> Result<PeopleFile, Failure> {
     Ok(PeopleFile { people, ignored })
 }
 
-fn person(
+fn parse_person(
     row: &StringRecord,
     columns: &BTreeMap<Column, usize>,
     width: usize,
@@ -168,7 +168,7 @@ fn person(
     // A quote that is never closed would take all rows below it into one cell.
     if columns
         .values()
-        .any(|place| row.get(*place).is_some_and(|cell| cell.contains('\n')))
+        .any(|position| row.get(*position).is_some_and(|cell| cell.contains('\n')))
     {
         return Err(
             Failure::usage("a cell has several lines").hint("look for a quote that is not closed")
@@ -177,7 +177,7 @@ fn person(
     let cell = |column| {
         columns
             .get(&column)
-            .and_then(|place| row.get(*place))
+            .and_then(|position| row.get(*position))
             .filter(|cell| !cell.is_empty())
     };
     let text = |column| cell(column).map(str::to_owned);
@@ -198,13 +198,13 @@ fn person(
             .filter(|name| !name.is_empty())
             .map(str::to_owned)
             .collect(),
-        joined: cell(Column::Joined).map(date).transpose()?,
-        left: cell(Column::Left).map(date).transpose()?,
+        joined: cell(Column::Joined).map(parse_date).transpose()?,
+        left: cell(Column::Left).map(parse_date).transpose()?,
     })
 }
 
 /// Only forms with one meaning: 01/02/2026 is refused. A time of day is dropped.
-fn date(text: &str) -> Result<String, Failure> {
+fn parse_date(text: &str) -> Result<String, Failure> {
     let day = text.split(['T', ' ']).next().unwrap_or(text);
     let formats = ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y"].into_iter();
     let mut dates = formats.filter_map(|format| Date::strptime(format, day).ok());
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_as_people_save_them_read_alike() {
+    fn parses_common_csv_dialects() {
         let expected = PersonRow {
             user: "eng-07".to_owned(),
             team: Some("search, ads".to_owned()),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_gives_the_user_name_and_other_columns_are_named() {
+    fn derives_user_from_email_and_reports_ignored_columns() {
         let file = parse("E-Mail,Salary\nEng-07@example.com,1\nEng-07@example.com,1\n").unwrap();
         assert_eq!(
             (file.people.len(), file.people[0].user.as_str()),
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_misread_is_refused_with_its_line() {
+    fn rejects_ambiguous_input_with_line_number() {
         for (text, message) in [
             ("eng-01\neng-02\n", "no heading"),
             ("user\n\n", "nobody below"),
@@ -273,8 +273,8 @@ mod tests {
             ("user\neng 07\n", "line 2: user \"eng 07\" is not valid"),
             ("email\na@one.example\na@two.example\n", "lines 2 and 3"),
         ] {
-            let refused = parse(text).unwrap_err().body.message;
-            assert!(refused.contains(message), "{text:?}: {refused}");
+            let error = parse(text).unwrap_err().body.message;
+            assert!(error.contains(message), "{text:?}: {error}");
         }
     }
 }

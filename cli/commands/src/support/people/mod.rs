@@ -91,8 +91,8 @@ pub struct Remove {
 }
 
 /// Runs one of its subcommands.
-pub async fn run(client: &Client, printer: &Printer, verb: People) -> Outcome {
-    match verb {
+pub async fn run(client: &Client, printer: &Printer, subcommand: People) -> Outcome {
+    match subcommand {
         People::Import(args) => import(client, printer, args).await,
         People::List { all } => list(client, printer, all).await,
         People::Show { user } => show(client, printer, user).await,
@@ -103,12 +103,12 @@ pub async fn run(client: &Client, printer: &Printer, verb: People) -> Outcome {
 }
 
 async fn import(client: &Client, printer: &Printer, args: Import) -> Outcome {
-    let read = file::read(&args.file)?;
-    if !read.ignored.is_empty() {
-        printer.note(&format!("ignored columns: {:?}", read.ignored));
+    let parsed = file::read(&args.file)?;
+    if !parsed.ignored.is_empty() {
+        printer.note(&format!("ignored columns: {:?}", parsed.ignored));
     }
     let request = PeopleImport {
-        people: read.people,
+        people: parsed.people,
         replace: args.replace,
         dry_run: args.dry_run,
     };
@@ -144,7 +144,7 @@ async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outc
         cli_views::access_revoked(&revoked, amounts::now_us(), paint)
     })?;
     match remove_entry(client, &args).await {
-        Ok((_, done)) => printer.note(&done),
+        Ok((_, message)) => printer.note(&message),
         Err(failure) if failure.exit == exit::NOT_FOUND => {}
         Err(failure) if failure.body.code == "forbidden" && !args.forget => {
             printer.note(
@@ -161,7 +161,7 @@ async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
         "their access is unchanged; end it with: platform people remove {} --revoke-access",
         args.user
     );
-    let (person, done) = match remove_entry(client, &args).await {
+    let (person, message) = match remove_entry(client, &args).await {
         Err(failure)
             if !args.forget
                 && (failure.exit == exit::NOT_FOUND || failure.body.code == "forbidden") =>
@@ -170,7 +170,7 @@ async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
         }
         result => result?,
     };
-    printer.result(&person, |_| format!("{done}\n"))?;
+    printer.result(&person, |_| format!("{message}\n"))?;
     printer.note(&hint);
     Ok(exit::DONE)
 }
@@ -183,11 +183,11 @@ async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, Str
     ];
     let path = with_query(&format!("/v1/people/{}", escape(&args.user)), &query);
     let person: PersonView = client.delete(&path).await?;
-    let done = match (args.forget, args.dry_run) {
+    let message = match (args.forget, args.dry_run) {
         (true, true) => "would be erased from the directory; nothing was changed",
         (true, false) => "is erased from the directory",
         (false, true) => "would stop counting as an engineer; nothing was changed",
         (false, false) => "no longer counts as an engineer; past weeks stay as they were",
     };
-    Ok((person, format!("{} {done}", args.user)))
+    Ok((person, format!("{} {message}", args.user)))
 }

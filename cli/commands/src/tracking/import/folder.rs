@@ -2,16 +2,16 @@
 
 use cli_output::amounts::bytes;
 use cli_output::failure::{Failure, on_path};
-use cli_project::detect::Seen;
+use cli_project::detect::FileInfo;
 use cli_project::detect::content::{self, Content};
 use ignore::WalkBuilder;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// A version names each of its files in one record of the journal, which has 4 MiB.
-const MOST_FILES: usize = 10_000;
+const MAX_FILES: usize = 10_000;
 /// What tools leave beside a model.
-const SKIPPED: [&str; 5] = [
+const SKIPPED_NAMES: [&str; 5] = [
     ".git",
     ".cache",
     "__pycache__",
@@ -21,62 +21,62 @@ const SKIPPED: [&str; 5] = [
 
 /// One file to register.
 #[derive(Debug)]
-pub struct Found {
+pub struct ModelFile {
     /// Where its bytes are.
-    pub place: PathBuf,
+    pub disk_path: PathBuf,
     /// Its path within the model, and what it holds.
-    pub seen: Seen,
+    pub info: FileInfo,
 }
 
 /// Lists a folder, or a single file, and looks at what each file holds.
-pub fn look(folder: &Path) -> Result<Vec<Found>, Failure> {
+pub fn scan(folder: &Path) -> Result<Vec<ModelFile>, Failure> {
     let root = folder.canonicalize().map_err(on_path("open", folder))?;
     if root.is_file() {
         let name = root.file_name().map(PathBuf::from).unwrap_or_default();
-        return Ok(vec![found(&root, &name)?]);
+        return Ok(vec![inspect_file(&root, &name)?]);
     }
     let mut files = Vec::new();
-    let is_kept = |entry: &ignore::DirEntry| {
+    let is_included = |entry: &ignore::DirEntry| {
         let name = entry.file_name().to_str();
-        entry.depth() == 0 || !name.is_some_and(|name| SKIPPED.contains(&name))
+        entry.depth() == 0 || !name.is_some_and(|name| SKIPPED_NAMES.contains(&name))
     };
     // Weights are what a .gitignore leaves out, and here they are what matters.
     let mut walker = WalkBuilder::new(&root);
     walker.standard_filters(false).follow_links(true);
-    for entry in walker.filter_entry(is_kept).build() {
+    for entry in walker.filter_entry(is_included).build() {
         let entry =
             entry.map_err(|error| Failure::error(format!("cannot read the folder: {error}")))?;
         let path = entry.path().strip_prefix(&root).unwrap_or(entry.path());
         if entry.path_is_symlink() {
-            stays_within(&root, entry.path(), path)?;
+            check_symlink(&root, entry.path(), path)?;
         }
-        let is =
+        let has_type =
             |kind: fn(&std::fs::FileType) -> bool| entry.file_type().as_ref().is_some_and(kind);
-        if is(std::fs::FileType::is_dir) {
+        if has_type(std::fs::FileType::is_dir) {
             continue;
         }
-        if !is(std::fs::FileType::is_file) {
+        if !has_type(std::fs::FileType::is_file) {
             return Err(
                 Failure::usage(format!("{path:?} is neither a file nor a folder"))
                     .hint("take it out of the folder"),
             );
         }
-        files.push(found(entry.path(), path)?);
-        if files.len() > MOST_FILES {
+        files.push(inspect_file(entry.path(), path)?);
+        if files.len() > MAX_FILES {
             return Err(Failure::usage(format!(
-                "{} holds more than {MOST_FILES} files",
+                "{} holds more than {MAX_FILES} files",
                 folder.display()
             ))
-            .allowed(format!("{MOST_FILES} files"))
+            .allowed(format!("{MAX_FILES} files"))
             .hint("name the folder of the model alone, without the data that it was trained on"));
         }
     }
-    files.sort_by(|a, b| a.seen.path.cmp(&b.seen.path));
+    files.sort_by(|a, b| a.info.path.cmp(&b.info.path));
     Ok(files)
 }
 
 /// Refuses a link out of the folder: what it points to may be anything on this machine.
-fn stays_within(root: &Path, link: &Path, path: &Path) -> Result<(), Failure> {
+fn check_symlink(root: &Path, link: &Path, path: &Path) -> Result<(), Failure> {
     let target = link.canonicalize().map_err(on_path("follow", link))?;
     if target.starts_with(root) {
         return Ok(());
@@ -88,33 +88,34 @@ fn stays_within(root: &Path, link: &Path, path: &Path) -> Result<(), Failure> {
     .hint("copy the folder with what its links point to: cp -rL FOLDER COPY"))
 }
 
-fn found(place: &Path, path: &Path) -> Result<Found, Failure> {
-    let refused = |why: String| Failure::usage(why).hint("rename it");
+fn inspect_file(disk_path: &Path, path: &Path) -> Result<ModelFile, Failure> {
+    let invalid_name = |reason: String| Failure::usage(reason).hint("rename it");
     let text = path
         .to_str()
-        .ok_or_else(|| refused(format!("the name {path:?} is not UTF-8")))?;
-    platform_spec::check_path(text).map_err(refused)?;
-    let mut file = File::open(place).map_err(on_path("read", place))?;
-    let size_bytes = file.metadata().map_err(on_path("read", place))?.len();
-    if size_bytes > platform_spec::LARGEST_BLOB_BYTES {
+        .ok_or_else(|| invalid_name(format!("the name {path:?} is not UTF-8")))?;
+    platform_spec::check_path(text).map_err(invalid_name)?;
+    let mut file = File::open(disk_path).map_err(on_path("read", disk_path))?;
+    let size_bytes = file.metadata().map_err(on_path("read", disk_path))?.len();
+    if size_bytes > platform_spec::MAX_BLOB_BYTES {
         return Err(
             Failure::usage(format!("{path:?} has {}", bytes(size_bytes)))
                 .allowed(format!(
                     "files of up to {}",
-                    bytes(platform_spec::LARGEST_BLOB_BYTES)
+                    bytes(platform_spec::MAX_BLOB_BYTES)
                 ))
                 .hint("save the model in several files: frameworks call them shards"),
         );
     }
-    let content: Content = content::recognise(&mut file, text).map_err(on_path("read", place))?;
-    let seen = Seen {
+    let content: Content =
+        content::recognise(&mut file, text).map_err(on_path("read", disk_path))?;
+    let info = FileInfo {
         path: text.to_owned(),
         size_bytes,
         content,
     };
-    Ok(Found {
-        place: place.to_owned(),
-        seen,
+    Ok(ModelFile {
+        disk_path: disk_path.to_owned(),
+        info,
     })
 }
 
@@ -125,12 +126,12 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     fn paths(folder: &Path) -> Vec<String> {
-        let files = look(folder).expect("it is listed");
-        files.into_iter().map(|file| file.seen.path).collect()
+        let files = scan(folder).expect("it is listed");
+        files.into_iter().map(|file| file.info.path).collect()
     }
 
     #[test]
-    fn weights_that_git_ignores_are_taken_and_what_tools_leave_is_not() {
+    fn includes_gitignored_weights_and_skips_tool_files() {
         let folder = tempfile::tempdir().unwrap();
         for path in [
             "model/model.bin",
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_within_the_folder_is_followed_and_one_out_of_it_refused() {
+    fn follows_internal_symlinks_and_rejects_external_ones() {
         let outside = tempfile::tempdir().unwrap();
         fs::write(outside.path().join("secret"), "x").unwrap();
         let folder = tempfile::tempdir().unwrap();
@@ -161,9 +162,9 @@ mod tests {
         for target in [outside.path().join("secret"), outside.path().to_owned()] {
             let link = folder.path().join("leaves");
             symlink(target, &link).unwrap();
-            let refused = look(folder.path()).expect_err("it leaves");
+            let error = scan(folder.path()).expect_err("it leaves");
             assert!(
-                refused
+                error
                     .body
                     .message
                     .contains("\"leaves\" is a link that leaves")
@@ -173,14 +174,11 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_an_escape_is_refused_and_shown_harmlessly() {
+    fn rejects_and_escapes_name_with_control_character() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("a\u{1b}[2Jb.pt"), "x").unwrap();
-        let refused = look(folder.path()).expect_err("it has an escape");
-        assert!(!refused.to_string().contains('\u{1b}'), "{refused:?}");
-        assert!(
-            refused.to_string().contains("control character"),
-            "{refused}"
-        );
+        let error = scan(folder.path()).expect_err("it has an escape");
+        assert!(!error.to_string().contains('\u{1b}'), "{error:?}");
+        assert!(error.to_string().contains("control character"), "{error}");
     }
 }

@@ -1,6 +1,6 @@
 //! The manifest of an imported model: the fields that the SDK writes when it saves one.
 
-use cli_project::detect::{Candidate, Plan};
+use cli_project::detect::{Candidate, LoadPlan};
 use serde_json::{Map, Value, json};
 
 /// The name of the file.
@@ -20,7 +20,11 @@ pub struct Registration {
 }
 
 /// The manifest of a model that came without one.
-pub fn of(chosen: &Candidate, plan: &Plan, requirements: Vec<String>) -> Map<String, Value> {
+pub fn generate(
+    chosen: &Candidate,
+    plan: &LoadPlan,
+    requirements: Vec<String>,
+) -> Map<String, Value> {
     let mut manifest = fields(json!({
         "manifest_version": 1,
         "framework": chosen.framework.name(),
@@ -50,17 +54,17 @@ pub fn of(chosen: &Candidate, plan: &Plan, requirements: Vec<String>) -> Map<Str
 }
 
 /// The manifest that the SDK wrote when it saved the model, if this is one.
-pub fn of_sdk(text: &[u8]) -> Option<Map<String, Value>> {
+pub fn parse_sdk_manifest(text: &[u8]) -> Option<Map<String, Value>> {
     let Ok(Value::Object(manifest)) = serde_json::from_slice(text) else {
         return None;
     };
-    let is_text = |key: &str| manifest.get(key).is_some_and(Value::is_string);
-    let is_ours = manifest.get("manifest_version").is_some_and(Value::is_u64);
-    (is_ours && is_text("framework") && is_text("format")).then_some(manifest)
+    let is_string = |key: &str| manifest.get(key).is_some_and(Value::is_string);
+    let has_version = manifest.get("manifest_version").is_some_and(Value::is_u64);
+    (has_version && is_string("framework") && is_string("format")).then_some(manifest)
 }
 
 /// The same for this registration.
-pub fn registered(
+pub fn with_registration(
     mut manifest: Map<String, Value>,
     registration: &Registration,
 ) -> Map<String, Value> {
@@ -75,7 +79,7 @@ pub fn registered(
 
 /// Lines of a requirements file for what a model is seen to need. Only what a pickle was written by is
 /// pinned: other releases of scikit-learn may not read it.
-pub fn requirements(plan: &Plan) -> Vec<String> {
+pub fn requirements(plan: &LoadPlan) -> Vec<String> {
     let line = |package: &&'static str| match plan.versions.get(package) {
         Some(version) if *package == "scikit-learn" => format!("{package}=={version}"),
         _ => (*package).to_owned(),

@@ -15,8 +15,8 @@ use cli_client::{Client, Global, Payload, escape, random_hex};
 use cli_output::failure::{Failure, Outcome, exit, not_text, on_path};
 use cli_output::{Printer, amounts};
 use cli_project::detect::{self, Candidate, Framework};
-use cli_views::registry::{self, Told};
-use folder::Found;
+use cli_views::registry::{self, ImportSummary};
+use folder::ModelFile;
 use manifest::Registration;
 use platform_proto::http::{JournalAnswer, ModelView, RecordResult, Whoami};
 use platform_spec::tracking::Artifact;
@@ -44,17 +44,17 @@ pub struct Import {
 }
 
 /// Which record of the journal registers the model.
-const MODEL_RECORD: u64 = 2;
+const MODEL_RECORD_SEQUENCE: u64 = 2;
 /// What the store takes at once.
-const LARGEST_JOURNAL_BYTES: usize = 4 << 20;
+const MAX_JOURNAL_BYTES: usize = 4 << 20;
 
 /// What would be registered, known without a server.
 #[derive(Debug)]
-struct Prepared {
+struct PreparedImport {
     name: String,
-    files: Vec<Found>,
+    files: Vec<ModelFile>,
     manifest: Map<String, Value>,
-    told: Told,
+    summary: ImportSummary,
 }
 
 /// `platform models import`. What is wrong with the folder is said before a server is looked for.
@@ -68,130 +68,136 @@ pub async fn run(global: &Global, printer: &Printer, args: Import) -> Outcome {
 }
 
 /// Looks at a folder and says what it is, or why it cannot be served.
-fn prepare(folder: &Path, name: &str, asked: Option<Framework>) -> Result<Prepared, Failure> {
+fn prepare(
+    folder: &Path,
+    name: &str,
+    requested: Option<Framework>,
+) -> Result<PreparedImport, Failure> {
     if !platform_spec::is_name(name) {
         return Err(Failure::usage(format!("{name:?} is not a name of a model")).allowed(
             "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
         ));
     }
-    let files = folder::look(folder)?;
+    let files = folder::scan(folder)?;
     let read = |path: &str| {
-        let found = files.iter().find(|file| file.seen.path == path);
-        let read = |file: &Found| std::fs::read(&file.place).map_err(on_path("read", &file.place));
+        let found = files.iter().find(|file| file.info.path == path);
+        let read = |file: &ModelFile| {
+            std::fs::read(&file.disk_path).map_err(on_path("read", &file.disk_path))
+        };
         found.map(read).transpose()
     };
-    let size_bytes = files.iter().map(|file| file.seen.size_bytes).sum();
-    let told = |manifest: &Map<String, Value>, reason: &str| Told {
+    let size_bytes = files.iter().map(|file| file.info.size_bytes).sum();
+    let summary = |manifest: &Map<String, Value>, reason: &str| ImportSummary {
         model: name.to_owned(),
         version: None,
-        framework: text(manifest, "framework").unwrap_or_default(),
+        framework: string_field(manifest, "framework").unwrap_or_default(),
         reason: reason.to_owned(),
-        class: text(manifest, "class"),
+        class: string_field(manifest, "class"),
         requirements: serde_json::from_value(manifest["requirements"].clone()).unwrap_or_default(),
         files: files.len(),
         size_bytes,
         others: Vec::new(),
         unknown_modules: Vec::new(),
     };
-    if let Some(written) = read(manifest::FILE)? {
-        let Some(manifest) = manifest::of_sdk(&written) else {
+    if let Some(contents) = read(manifest::FILE)? {
+        let Some(manifest) = manifest::parse_sdk_manifest(&contents) else {
             return Err(Failure::usage(
                 "the folder has a manifest.json that the SDK did not write, and its own would take its place",
             )
             .hint("give that file another name"));
         };
-        let framework = text(&manifest, "framework").unwrap_or_default();
-        if let Some(asked) = asked.filter(|asked| asked.name() != framework) {
+        let framework = string_field(&manifest, "framework").unwrap_or_default();
+        if let Some(requested) = requested.filter(|requested| requested.name() != framework) {
             return Err(Failure::usage(format!(
                 "the SDK saved this as a model of {framework}, not of {}",
-                asked.name()
+                requested.name()
             ))
             .hint("leave --framework out"));
         }
-        let told = told(&manifest, "the SDK saved it, with a manifest");
-        return Ok(Prepared {
+        let summary = summary(&manifest, "the SDK saved it, with a manifest");
+        return Ok(PreparedImport {
             name: name.to_owned(),
             files,
             manifest,
-            told,
+            summary,
         });
     }
-    let seen: Vec<detect::Seen> = files.iter().map(|file| file.seen.clone()).collect();
-    let (chosen, others) = detect::choose(&seen, asked)?;
+    let file_infos: Vec<detect::FileInfo> = files.iter().map(|file| file.info.clone()).collect();
+    let (chosen, others) = detect::choose(&file_infos, requested)?;
     let plan = chosen
         .plan
         .clone()
-        .map_err(|unusable| Failure::usage(unusable.why))?;
-    let written = read("requirements.txt")?;
-    let has_requirements = written.is_some();
-    let requirements = match written {
-        Some(written) => {
-            let written = agent_host::text::decode_requirements(&written)
+        .map_err(|unusable| Failure::usage(unusable.reason))?;
+    let contents = read("requirements.txt")?;
+    let has_requirements = contents.is_some();
+    let requirements = match contents {
+        Some(contents) => {
+            let contents = agent_host::text::decode_requirements(&contents)
                 .map_err(not_text("requirements.txt"))?;
-            requirements::read(&written)?
+            requirements::read(&contents)?
         }
         None => manifest::requirements(&plan),
     };
-    let manifest = manifest::of(&chosen, &plan, requirements);
-    let mut told = told(&manifest, &chosen.reason);
+    let manifest = manifest::generate(&chosen, &plan, requirements);
+    let mut summary = summary(&manifest, &chosen.reason);
     let other = |other: &Candidate| format!("{} ({})", other.reason, other.framework.name());
-    told.others = others.iter().map(other).collect();
+    summary.others = others.iter().map(other).collect();
     if !has_requirements {
-        told.unknown_modules = plan.unknown_modules.into_iter().collect();
+        summary.unknown_modules = plan.unknown_modules.into_iter().collect();
     }
-    Ok(Prepared {
+    Ok(PreparedImport {
         name: name.to_owned(),
         files,
         manifest,
-        told,
+        summary,
     })
 }
 
-fn text(manifest: &Map<String, Value>, key: &str) -> Option<String> {
+fn string_field(manifest: &Map<String, Value>, key: &str) -> Option<String> {
     manifest.get(key)?.as_str().map(str::to_owned)
 }
 
 /// Registers what was prepared; without a client it only says what that is.
-async fn import(client: Option<&Client>, printer: &Printer, prepared: Prepared) -> Outcome {
-    let Prepared {
+async fn import(client: Option<&Client>, printer: &Printer, prepared: PreparedImport) -> Outcome {
+    let PreparedImport {
         name,
         files,
         manifest,
-        mut told,
+        mut summary,
     } = prepared;
     if let Some(client) = client {
         check_owner(client, &name).await?;
         let registration = Registration {
             name,
-            run: local_run()?,
+            run: new_local_run_id()?,
             id: random_hex(16)?,
             created_us: amounts::now_us(),
         };
-        let manifest = manifest::registered(manifest, &registration);
+        let manifest = manifest::with_registration(manifest, &registration);
         let bytes = serde_json::to_vec_pretty(&manifest)
             .map_err(|error| Failure::error(format!("cannot write the manifest: {error}")))?;
-        let addressed = address(printer, files)?;
-        let own = Artifact {
+        let hashed = hash_files(printer, files)?;
+        let manifest_artifact = Artifact {
             path: manifest::FILE.to_owned(),
             sha256: hex::encode(Sha256::digest(&bytes)),
             size_bytes: bytes.len() as u64,
         };
-        let listed: Vec<&Artifact> = addressed
+        let artifacts: Vec<&Artifact> = hashed
             .iter()
             .map(|(_, file)| file)
-            .chain([&own])
+            .chain([&manifest_artifact])
             .collect();
-        let lines = journal(&registration, &manifest, &listed)?;
-        send(client, printer, &addressed).await?;
+        let lines = build_journal(&registration, &manifest, &artifacts)?;
+        upload_missing(client, printer, &hashed).await?;
         let payload = Payload::Memory {
-            media: "application/octet-stream",
+            content_type: "application/octet-stream",
             bytes: bytes.into(),
         };
-        client.put_blob(&own.sha256, payload).await?;
-        told.version = Some(record(client, &registration, lines).await?);
+        client.put_blob(&manifest_artifact.sha256, payload).await?;
+        summary.version = Some(send_journal(client, &registration, lines).await?);
     }
-    printer.result(&told, |_| registry::imported(&told))?;
-    if told.version.is_none() {
+    printer.result(&summary, |_| registry::imported(&summary))?;
+    if summary.version.is_none() {
         printer.note("nothing was registered");
     }
     Ok(exit::DONE)
@@ -219,18 +225,21 @@ async fn check_owner(client: &Client, name: &str) -> Result<(), Failure> {
 }
 
 /// Reads every file but a manifest, whose place ours takes.
-fn address(printer: &Printer, files: Vec<Found>) -> Result<Vec<(PathBuf, Artifact)>, Failure> {
-    let total = files.iter().map(|file| file.seen.size_bytes).sum();
+fn hash_files(
+    printer: &Printer,
+    files: Vec<ModelFile>,
+) -> Result<Vec<(PathBuf, Artifact)>, Failure> {
+    let total = files.iter().map(|file| file.info.size_bytes).sum();
     let bar = printer.byte_bar(total, "reading");
-    let mut addressed = Vec::new();
+    let mut hashed = Vec::new();
     for file in files
         .into_iter()
-        .filter(|file| file.seen.path != manifest::FILE)
+        .filter(|file| file.info.path != manifest::FILE)
     {
-        let (sha256, size_bytes) = hash(&file.place, |read| bar.inc(read))?;
-        let path = file.seen.path;
-        addressed.push((
-            file.place,
+        let (sha256, size_bytes) = hash(&file.disk_path, |read| bar.inc(read))?;
+        let path = file.info.path;
+        hashed.push((
+            file.disk_path,
             Artifact {
                 path,
                 sha256,
@@ -239,29 +248,29 @@ fn address(printer: &Printer, files: Vec<Found>) -> Result<Vec<(PathBuf, Artifac
         ));
     }
     bar.finish_and_clear();
-    Ok(addressed)
+    Ok(hashed)
 }
 
 /// Stores what the platform does not have yet.
-async fn send(
+async fn upload_missing(
     client: &Client,
     printer: &Printer,
     files: &[(PathBuf, Artifact)],
 ) -> Result<(), Failure> {
     let mut missing = Vec::new();
-    for (place, file) in files {
+    for (disk_path, file) in files {
         if !client.has_blob(&file.sha256).await? {
-            missing.push((place, file));
+            missing.push((disk_path, file));
         }
     }
     let total = missing.iter().map(|(_, file)| file.size_bytes).sum();
     let bar = printer.byte_bar(total, "sending");
-    for (place, file) in missing {
-        let (moving, before) = (bar.clone(), bar.position());
+    for (disk_path, file) in missing {
+        let (progress_bar, offset) = (bar.clone(), bar.position());
         let payload = Payload::File {
-            file: Arc::new(File::open(place).map_err(on_path("read", place))?),
+            file: Arc::new(File::open(disk_path).map_err(on_path("read", disk_path))?),
             size_bytes: file.size_bytes,
-            progress: Arc::new(move |sent| moving.set_position(before + sent)),
+            progress: Arc::new(move |sent| progress_bar.set_position(offset + sent)),
         };
         client.put_blob(&file.sha256, payload).await?;
     }
@@ -270,7 +279,7 @@ async fn send(
 }
 
 /// The journal of a run outside the platform that does nothing but register the model.
-fn journal(
+fn build_journal(
     registration: &Registration,
     manifest: &Map<String, Value>,
     files: &[&Artifact],
@@ -283,26 +292,26 @@ fn journal(
             "context": {"script": "platform models import", "sdk": env!("CARGO_PKG_VERSION")},
         }),
         json!({
-            "s": MODEL_RECORD, "k": "model", "name": registration.name,
+            "s": MODEL_RECORD_SEQUENCE, "k": "model", "name": registration.name,
             "framework": manifest["framework"], "manifest": manifest, "files": files,
         }),
         json!({"s": 3, "k": "close", "status": "finished", "error": null, "ended_us": now_us}),
     ];
     let lines: String = records.iter().map(|record| format!("{record}\n")).collect();
-    if lines.len() > LARGEST_JOURNAL_BYTES {
+    if lines.len() > MAX_JOURNAL_BYTES {
         return Err(Failure::usage(format!(
             "the names of {} files and the manifest have {}",
             files.len(),
             amounts::bytes(lines.len() as u64)
         ))
-        .allowed(amounts::bytes(LARGEST_JOURNAL_BYTES as u64))
+        .allowed(amounts::bytes(MAX_JOURNAL_BYTES as u64))
         .hint("name the folder of the model alone"));
     }
     Ok(lines)
 }
 
 /// Sends the journal, and answers the version that the model became.
-async fn record(
+async fn send_journal(
     client: &Client,
     registration: &Registration,
     lines: String,
@@ -312,11 +321,11 @@ async fn record(
         registration.run,
         random_hex(8)?
     );
-    let answer: JournalAnswer = client
+    let response: JournalAnswer = client
         .post_bytes(&path, "application/x-ndjson", lines.into())
         .await?;
-    let is_of_model = |result: &RecordResult| result.sequence == MODEL_RECORD;
-    let result = answer.results.into_iter().find(is_of_model);
+    let is_model_record = |result: &RecordResult| result.sequence == MODEL_RECORD_SEQUENCE;
+    let result = response.results.into_iter().find(is_model_record);
     match result.map(|result| (result.version, result.error)) {
         Some((Some(version), _)) => Ok(version),
         Some((None, Some(error))) => Err(Failure::error(error)),
@@ -329,13 +338,13 @@ async fn record(
 
 /// An id for a run outside the platform, as the SDK makes them: in the order of time, and unique without
 /// asking anybody.
-fn local_run() -> Result<String, Failure> {
+fn new_local_run_id() -> Result<String, Failure> {
     const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
     let mut random = [0; 16];
     getrandom::fill(&mut random[6..])
         .map_err(|error| Failure::error(format!("no randomness from the system: {error}")))?;
     let number = u128::from_be_bytes(random) | u128::from(amounts::now_us() / 1_000) << 80;
-    let digit = |place: u32| char::from(DIGITS[(number >> (5 * place)) as usize & 31]);
+    let digit = |position: u32| char::from(DIGITS[(number >> (5 * position)) as usize & 31]);
     Ok(format!(
         "local-{}",
         (0..26).rev().map(digit).collect::<String>()

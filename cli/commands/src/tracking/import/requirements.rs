@@ -16,9 +16,9 @@ pub fn read(text: &str) -> Result<Vec<String>, Failure> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        if let Some(why) = is_of_this_machine(line) {
+        if let Some(reason) = local_reference(line) {
             return Err(
-                Failure::usage(format!("requirements.txt says {line:?}, which {why}"))
+                Failure::usage(format!("requirements.txt says {line:?}, which {reason}"))
                     .allowed("packages of an index, as in scikit-learn==1.5.2")
                     .hint("write down what it stands for: pip freeze > requirements.txt"),
             );
@@ -28,7 +28,7 @@ pub fn read(text: &str) -> Result<Vec<String>, Failure> {
     Ok(lines)
 }
 
-fn is_of_this_machine(line: &str) -> Option<&'static str> {
+fn local_reference(line: &str) -> Option<&'static str> {
     let option = line.split([' ', '=']).next().unwrap_or_default();
     match option {
         "-r" | "--requirement" | "-c" | "--constraint" => Some("names another file"),
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packages_are_taken_as_they_are_written() {
+    fn strips_comments_and_joins_continuation_lines() {
         let text = "# what it needs\nnumpy==1.26.4  # pinned\r\n\n--extra-index-url https://index/simple\n\
                     torch==2.4.0 \\\n    --hash=sha256:ab\ngit+https://host/x.git#egg=x\n";
         assert_eq!(
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_can_install_is_refused() {
+    fn rejects_local_references() {
         for line in [
             "-r base.txt",
             "-e .",
@@ -68,8 +68,8 @@ mod tests {
             "x @ file:///tmp/x.whl",
             "-c c.txt",
         ] {
-            let refused = read(&format!("numpy\n{line}\n")).expect_err(line);
-            assert!(refused.body.message.contains(line), "{refused}");
+            let error = read(&format!("numpy\n{line}\n")).expect_err(line);
+            assert!(error.body.message.contains(line), "{error}");
         }
     }
 }

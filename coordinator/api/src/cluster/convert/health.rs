@@ -15,7 +15,7 @@ pub fn fault_view(node: &Node, known: &KnownFault) -> FaultView {
     };
     FaultView {
         device_index: devices
-            .find(|device| known.is_of(&device.id))
+            .find(|device| known.affects(&device.id))
             .map(|device| device.index),
         device: known.fault.device.as_ref().map(ToString::to_string),
         name: known.fault.name.clone(),
@@ -27,7 +27,7 @@ pub fn fault_view(node: &Node, known: &KnownFault) -> FaultView {
 
 /// A device of a node by its index there or its id; what names none is passed on as an id, to be refused with those
 /// that there are.
-pub fn device_named(node: &Node, text: &str) -> DeviceId {
+pub fn resolve_device(node: &Node, text: &str) -> DeviceId {
     let index = text.parse::<u32>().ok();
     let mut devices = node.description.devices.iter();
     let by_index = devices.find(|device| Some(device.index) == index);

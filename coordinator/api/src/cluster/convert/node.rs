@@ -2,53 +2,56 @@
 
 use super::health;
 use coordinator_core::nodes::{Node, NodeCondition};
-use coordinator_services::agents::sessions::NodeSeen;
+use coordinator_services::agents::sessions::NodeTelemetry;
 use platform_proto::http::{DeviceView, NodeView};
 use platform_spec::RunId;
 use std::collections::BTreeSet;
 
 /// What a lost node had to send, behind the reason for its state.
-fn unsent(node: &Node) -> String {
-    const MOST_NAMED: usize = 3;
+fn unsent_data_suffix(node: &Node) -> String {
+    const MAX_LISTED_RUNS: usize = 3;
     let runs: BTreeSet<RunId> = node.unsent.iter().map(|key| key.run).collect();
-    let named = runs.iter().take(MOST_NAMED).map(RunId::to_string);
-    let named = named.collect::<Vec<_>>().join(", ");
+    let listed = runs.iter().take(MAX_LISTED_RUNS).map(RunId::to_string);
+    let listed = listed.collect::<Vec<_>>().join(", ");
     match runs.len() {
         0 => String::new(),
-        1..=MOST_NAMED => format!(", with files, metrics or logs of {named}"),
-        all => format!(
-            ", with files, metrics or logs of {named} and {} more",
-            all - MOST_NAMED
+        1..=MAX_LISTED_RUNS => format!(", with files, metrics or logs of {listed}"),
+        count => format!(
+            ", with files, metrics or logs of {listed} and {} more",
+            count - MAX_LISTED_RUNS
         ),
     }
 }
 
 /// One node as clients read it, with what was last heard of it.
-pub fn node_view(node: &Node, seen: Option<&NodeSeen>) -> NodeView {
+pub fn node_view(node: &Node, seen: Option<&NodeTelemetry>) -> NodeView {
     let description = &node.description;
     // An operator's word outlives the loss, and must not hide it.
-    let silence = if node.is_lost() {
-        Some(format!("not heard past its lease{}", unsent(node)))
+    let lost_reason = if node.is_lost() {
+        Some(format!(
+            "not heard past its lease{}",
+            unsent_data_suffix(node)
+        ))
     } else if node.is_unheard {
         Some("not heard since the cluster was restored".to_owned())
     } else {
         None
     };
-    let and_silence = |reason: &str| match &silence {
-        Some(silence) => format!("{reason}; {silence}"),
+    let with_lost_reason = |reason: &str| match &lost_reason {
+        Some(lost_reason) => format!("{reason}; {lost_reason}"),
         None => reason.to_owned(),
     };
     let (state, reason) = match &node.condition {
-        NodeCondition::Ready if node.is_unheard => ("lost", silence.clone()),
-        NodeCondition::Ready => match node.unfit() {
+        NodeCondition::Ready if node.is_unheard => ("lost", lost_reason.clone()),
+        NodeCondition::Ready => match node.blocking_fault() {
             Some(known) => ("unfit", Some(known.fault.words.clone())),
             None => ("ready", None),
         },
-        NodeCondition::Cordoned { reason } => ("cordoned", Some(and_silence(reason))),
-        NodeCondition::Draining { reason, .. } => ("draining", Some(and_silence(reason))),
-        NodeCondition::Lost => ("lost", silence.clone()),
+        NodeCondition::Cordoned { reason } => ("cordoned", Some(with_lost_reason(reason))),
+        NodeCondition::Draining { reason, .. } => ("draining", Some(with_lost_reason(reason))),
+        NodeCondition::Lost => ("lost", lost_reason.clone()),
     };
-    let runs = |keys: &mut dyn Iterator<Item = &platform_spec::MemberKey>| -> Vec<String> {
+    let runs = |keys: &mut dyn Iterator<Item = &platform_spec::RankKey>| -> Vec<String> {
         keys.map(|key| key.run)
             .collect::<BTreeSet<_>>()
             .iter()
@@ -98,13 +101,15 @@ pub fn node_view(node: &Node, seen: Option<&NodeSeen>) -> NodeView {
             .filter(|version| !version.is_empty()),
         runtimes: description.runtimes.iter().cloned().collect(),
         heard_ago_ms: seen
-            .map(|seen| u64::try_from(seen.heard.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            .map(|seen| u64::try_from(seen.last_seen.elapsed().as_millis()).unwrap_or(u64::MAX)),
         faults: node
             .faults
             .iter()
             .map(|known| health::fault_view(node, known))
             .collect(),
-        off_platform: seen.map(|seen| seen.foreign.clone()).unwrap_or_default(),
+        off_platform: seen
+            .map(|seen| seen.foreign_processes.clone())
+            .unwrap_or_default(),
         simulated: node.is_simulated(),
     }
 }
@@ -116,7 +121,7 @@ mod tests {
     use platform_spec::{NodeName, PoolName};
 
     #[test]
-    fn a_node_that_takes_no_runs_and_is_dead_does_not_look_alive() {
+    fn cordoned_or_draining_node_reports_lost_heartbeat() {
         let mut node = Node::new(NodeDescription {
             name: NodeName::new("rig").unwrap(),
             pool: PoolName::new("default").unwrap(),
@@ -141,12 +146,12 @@ mod tests {
             },
         ] {
             node.condition = condition;
-            for (lost_us, told) in [
+            for (lost_us, expected) in [
                 (None, "new driver"),
                 (Some(1), "new driver; not heard past its lease"),
             ] {
                 node.lost_us = lost_us;
-                assert_eq!(node_view(&node, None).reason.as_deref(), Some(told));
+                assert_eq!(node_view(&node, None).reason.as_deref(), Some(expected));
             }
         }
     }

@@ -1,23 +1,23 @@
 //! Between the core's arrays and the HTTP types.
 
-use super::spec::shown_spec;
-use crate::costs::report::whole_gpu_us;
+use super::spec::redacted_spec;
+use crate::costs::report::milli_to_gpu_us;
 use crate::server::{ApiError, Identity};
-use coordinator_core::arrays::{Array, ArrayLine};
+use coordinator_core::arrays::{Array, ArrayProgress};
 use coordinator_core::costs::run_ledger_rows;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use coordinator_services::agents::convert::parameters_to_json;
 use platform_proto::http::{ArrayView, ElementCount, ElementView, SweepRequest};
-use platform_spec::{ArrayRequest, LedgerRow, Parameter};
+use platform_spec::{ArrayRequest, LedgerRow, SweepParameter};
 use serde_json::Value;
 
 /// Exit code of an attached client when an element failed, whatever that one's own was.
-const SOME_FAILED: i32 = 1;
+const EXIT_FAILED: i32 = 1;
 /// Sets of parameters that a plan shows.
-const FIRST_SETS: usize = 3;
+const PREVIEW_PARAMETER_SETS: usize = 3;
 /// As for a run that was cancelled: 128 and SIGTERM.
-const SOME_CANCELLED: i32 = 143;
+const EXIT_CANCELLED: i32 = 143;
 
 /// The array that a submit asks for, if any.
 pub fn array_request(
@@ -48,11 +48,11 @@ pub fn array_request(
     }
 }
 
-fn parameter(element: usize, name: &str, value: Value) -> Result<Parameter, ApiError> {
+fn parameter(element: usize, name: &str, value: Value) -> Result<SweepParameter, ApiError> {
     match value {
-        Value::String(text) => Ok(Parameter::Text(text)),
-        Value::Number(number) => Ok(Parameter::Number(number.to_string())),
-        Value::Bool(flag) => Ok(Parameter::Flag(flag)),
+        Value::String(text) => Ok(SweepParameter::Text(text)),
+        Value::Number(number) => Ok(SweepParameter::Number(number.to_string())),
+        Value::Bool(flag) => Ok(SweepParameter::Flag(flag)),
         Value::Null | Value::Array(_) | Value::Object(_) => Err(ApiError::invalid(format!(
             "parameter {name:?} of element {element} is {value}"
         ))
@@ -69,7 +69,7 @@ pub fn element_count(size: Option<usize>, request: Option<&ArrayRequest>) -> Opt
         first_parameters: request
             .parameters
             .iter()
-            .take(FIRST_SETS)
+            .take(PREVIEW_PARAMETER_SETS)
             .map(parameters_to_json)
             .collect(),
     })
@@ -88,9 +88,10 @@ pub fn element_view(state: &State, run: &Run) -> Option<ElementView> {
 
 /// One array as the caller reads it; what it holds is charged until `now_us`.
 pub fn array_view(state: &State, identity: &Identity, array: &Array, now_us: u64) -> ArrayView {
-    let none = ArrayLine::default();
-    let line = state.array_line(array.id).unwrap_or(&none);
-    let (mut alive, mut cost_micro, mut gpu_milli_us) = (0, line.cost_micro(), line.gpu_milli_us());
+    let empty = ArrayProgress::default();
+    let progress = state.array_progress(array.id).unwrap_or(&empty);
+    let (mut alive, mut cost_micro, mut gpu_milli_us) =
+        (0, progress.cost_micro(), progress.gpu_milli_us());
     for run in state.active_elements(array) {
         alive += 1;
         // Of its attempts only the last holds anything; what was given back is counted already.
@@ -111,21 +112,21 @@ pub fn array_view(state: &State, identity: &Identity, array: &Array, now_us: u64
         }
     }
     let first = state.runs().get(&array.id.first_run());
-    let state_word = if line.is_over() {
-        match (line.failed(), line.cancelled()) {
+    let status = if progress.is_finished() {
+        match (progress.failed(), progress.cancelled()) {
             (0, 0) => "succeeded",
             (0, _) => "cancelled",
             _ => "failed",
         }
     } else if alive > 0 {
         "running"
-    } else if line.released() > 0 {
+    } else if progress.released() > 0 {
         "queued"
     } else {
         "held"
     };
     let (spec, hidden_environment) = first
-        .map(|run| shown_spec(identity, run))
+        .map(|run| redacted_spec(identity, run))
         .unwrap_or_default();
     ArrayView {
         id: array.id.to_string(),
@@ -133,26 +134,26 @@ pub fn array_view(state: &State, identity: &Identity, array: &Array, now_us: u64
         hidden_environment,
         tenant: array.tenant.to_string(),
         user: array.user.to_string(),
-        state: state_word.to_owned(),
+        state: status.to_owned(),
         size: array.size,
         most_alive: array.most_alive,
-        held: u32::try_from(line.held().len()).unwrap_or(u32::MAX),
-        queued: line.released().saturating_sub(alive),
+        held: u32::try_from(progress.held().len()).unwrap_or(u32::MAX),
+        queued: progress.released().saturating_sub(alive),
         alive,
-        succeeded: line.succeeded(),
-        failed: line.failed(),
-        cancelled: line.cancelled(),
+        succeeded: progress.succeeded(),
+        failed: progress.failed(),
+        cancelled: progress.cancelled(),
         submitted_us: first.map_or(0, |run| run.submitted_us),
-        ended_us: line.is_over().then(|| line.last_end_us()),
-        client_exit_code: line
-            .is_over()
-            .then(|| match (line.failed(), line.cancelled()) {
+        ended_us: progress.is_finished().then(|| progress.last_end_us()),
+        client_exit_code: progress.is_finished().then(|| {
+            match (progress.failed(), progress.cancelled()) {
                 (0, 0) => 0,
-                (0, _) => SOME_CANCELLED,
-                _ => SOME_FAILED,
-            }),
+                (0, _) => EXIT_CANCELLED,
+                _ => EXIT_FAILED,
+            }
+        }),
         cost_micro,
-        gpu_us: whole_gpu_us(gpu_milli_us),
+        gpu_us: milli_to_gpu_us(gpu_milli_us),
         currency: state.policy().currency.clone(),
     }
 }

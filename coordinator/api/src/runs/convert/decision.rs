@@ -1,14 +1,14 @@
 //! Decisions as clients read them.
 
-use coordinator_tracking::KeptDecision;
+use coordinator_tracking::StoredDecision;
 use platform_proto::http::{DecidedMember, DecisionView};
 use platform_spec::Verdict;
 
-pub fn decision_view(kept: &KeptDecision) -> DecisionView {
-    let decision = &kept.decision;
+pub fn decision_view(stored: &StoredDecision) -> DecisionView {
+    let decision = &stored.decision;
     let mut view = DecisionView {
-        id: kept.sequence,
-        at_us: kept.at_us,
+        id: stored.sequence,
+        at_us: stored.at_us,
         index: decision.index,
         decided_us: decision.now_us,
         version: decision.version.clone(),
@@ -25,7 +25,7 @@ pub fn decision_view(kept: &KeptDecision) -> DecisionView {
         actor: None,
         plan: None,
     };
-    let word = match &decision.verdict {
+    let verdict = match &decision.verdict {
         Verdict::Granted {
             attempt,
             members,
@@ -35,9 +35,9 @@ pub fn decision_view(kept: &KeptDecision) -> DecisionView {
             view.plan = Some(plan.clone());
             view.members = members
                 .iter()
-                .map(|member| DecidedMember {
-                    node: member.node.to_string(),
-                    devices: member
+                .map(|rank| DecidedMember {
+                    node: rank.node.to_string(),
+                    devices: rank
                         .devices
                         .iter()
                         .map(|device| device.0.to_string())
@@ -74,6 +74,6 @@ pub fn decision_view(kept: &KeptDecision) -> DecisionView {
             "refused"
         }
     };
-    word.clone_into(&mut view.verdict);
+    verdict.clone_into(&mut view.verdict);
     view
 }

@@ -17,13 +17,13 @@ pub fn run_to_http(run: &PastRun) -> HistoryRun {
         user: run.user.to_string(),
         submitted_us: run.submitted_us,
         array: run.array.map(|array| array.to_string()),
-        spells: run.spells.clone(),
+        spells: run.attempts.clone(),
         outcome: run
             .end
             .as_ref()
-            .map(|(outcome, _)| word(outcome).to_owned()),
+            .map(|(outcome, _)| outcome_name(outcome).to_owned()),
         ended_us: run.end.as_ref().map(|(_, at_us)| *at_us),
-        gpu_us: report::whole_gpu_us(run.charge.gpu_milli_us),
+        gpu_us: report::milli_to_gpu_us(run.charge.gpu_milli_us),
         cost_micro: u64::try_from(run.charge.cost_micro).unwrap_or(u64::MAX),
     }
 }
@@ -57,7 +57,7 @@ pub fn array_from_http(array: &HistoryArray) -> Result<Array, ErrorBody> {
 }
 
 fn read_run(run: HistoryRun) -> Result<PastRun, ApiError> {
-    let outcome = run.outcome.as_deref().map(outcome).transpose()?;
+    let outcome = run.outcome.as_deref().map(parse_outcome).transpose()?;
     let array = run
         .array
         .as_deref()
@@ -70,7 +70,7 @@ fn read_run(run: HistoryRun) -> Result<PastRun, ApiError> {
         user: UserName::new(&run.user)?,
         submitted_us: run.submitted_us,
         array,
-        spells: run.spells,
+        attempts: run.spells,
         end: outcome.zip(run.ended_us),
         charge: Charge {
             gpu_milli_us: u128::from(run.gpu_us) * u128::from(WHOLE_DEVICE_MILLI),
@@ -90,7 +90,7 @@ fn read_array(array: &HistoryArray) -> Result<Array, ApiError> {
     })
 }
 
-fn word(outcome: &RunOutcome) -> &'static str {
+fn outcome_name(outcome: &RunOutcome) -> &'static str {
     match outcome {
         RunOutcome::Succeeded => "succeeded",
         RunOutcome::Failed => "failed",
@@ -98,14 +98,14 @@ fn word(outcome: &RunOutcome) -> &'static str {
     }
 }
 
-fn outcome(text: &str) -> Result<RunOutcome, ApiError> {
+fn parse_outcome(text: &str) -> Result<RunOutcome, ApiError> {
     [
         RunOutcome::Succeeded,
         RunOutcome::Failed,
         RunOutcome::Cancelled,
     ]
     .into_iter()
-    .find(|outcome| word(outcome) == text)
+    .find(|outcome| outcome_name(outcome) == text)
     .ok_or_else(|| {
         ApiError::invalid(format!("outcome {text:?} is not known"))
             .allowed("succeeded, failed, cancelled")

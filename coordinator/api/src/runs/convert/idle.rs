@@ -1,6 +1,6 @@
 //! What clients read of devices that idle, and of who says that they may.
 
-use coordinator_core::budgets::money_text;
+use coordinator_core::budgets::format_money;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_proto::http::IdleView;
@@ -18,13 +18,13 @@ pub fn idle_view(state: &State, run: &Run, now_us: u64) -> Option<IdleView> {
 }
 
 /// The warning of a live run whose devices idle, in words.
-pub fn idle_words(state: &State, run: &Run, now_us: u64) -> Option<String> {
+pub fn idle_warning(state: &State, run: &Run, now_us: u64) -> Option<String> {
     let idle = state.idleness(run)?;
     idle.warned_us?;
-    let mut words = format!(
+    let mut message = format!(
         "its GPUs idle since {}, which has cost {} until now",
         utc_text(idle.since_us),
-        money_text(
+        format_money(
             state.idle_cost_micro(run, now_us.max(idle.since_us)),
             &state.policy().currency
         )
@@ -34,17 +34,17 @@ pub fn idle_words(state: &State, run: &Run, now_us: u64) -> Option<String> {
         .as_deref()
         .filter(|justification| justification.until_us > now_us);
     match (justification, state.idle_stop_at_us(run)) {
-        (Some(justification), _) => words.push_str(&format!(
+        (Some(justification), _) => message.push_str(&format!(
             "; justified by {} until {}: {}",
             justification.by,
             utc_text(justification.until_us),
             justification.reason
         )),
-        (None, Some(at_us)) => words.push_str(&format!(
+        (None, Some(at_us)) => message.push_str(&format!(
             "; stopped at {} unless they are used or it is justified",
             utc_text(at_us)
         )),
         (None, None) => {}
     }
-    Some(words)
+    Some(message)
 }

@@ -1,18 +1,18 @@
 //! Converts runs and attempts to their HTTP views.
 
-use super::spec::shown_spec;
+use super::spec::redacted_spec;
 use super::{array, idle};
-use crate::costs::report::whole_gpu_us;
+use crate::costs::report::milli_to_gpu_us;
 use crate::server::Identity;
 use coordinator_admission::{DeviceDescription, discount_percent};
 use coordinator_core::costs::run_ledger_rows;
 use coordinator_core::runs::{
-    Attempt, DeviceGrant, EndKind, MemberEnd, Run, RunOutcome, RunPhase, StopReason,
+    Attempt, DeviceGrant, EndKind, RankEnd, Run, RunOutcome, RunPhase, StopReason,
 };
 use coordinator_core::state::State;
 use coordinator_scheduler::explain::missing_nodes;
 use platform_proto::http::{AttemptView, GrantView, MemberView, RunSpec, RunView};
-use platform_spec::{LedgerRow, MemberPhase, TenantName, WorkloadSpec};
+use platform_spec::{LedgerRow, RankPhase, TenantName, WorkloadSpec};
 
 /// One run as the caller reads it; what it holds is charged until `now_us`.
 pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> RunView {
@@ -21,16 +21,16 @@ pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> R
     let (mut exit_code, mut client_exit_code, mut ended_us) = (None, None, None);
     if let RunPhase::Ended { outcome, at_us } = &run.phase {
         ended_us = Some(*at_us);
-        if let Some(MemberEnd {
+        if let Some(RankEnd {
             kind: EndKind::Exited { code },
             ..
         }) = end
         {
             exit_code = Some(*code);
         }
-        client_exit_code = Some(client_code(outcome, end));
+        client_exit_code = Some(cli_exit_code(outcome, end));
     }
-    let (spec, hidden_environment) = shown_spec(identity, run);
+    let (spec, hidden_environment) = redacted_spec(identity, run);
     RunView {
         id: run.id.to_string(),
         spec: RunSpec {
@@ -54,7 +54,7 @@ pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> R
             .map(|attempt| attempt_view(run, attempt))
             .collect(),
         cost_micro: rows.iter().map(LedgerRow::cost_micro).sum(),
-        gpu_us: whole_gpu_us(rows.iter().map(LedgerRow::gpu_milli_us).sum()),
+        gpu_us: milli_to_gpu_us(rows.iter().map(LedgerRow::gpu_milli_us).sum()),
         currency: state.policy().currency.clone(),
         simulated: rows.iter().any(|row| row.simulated),
         idle: idle::idle_view(state, run, now_us),
@@ -78,15 +78,15 @@ pub fn run_state(run: &Run) -> &'static str {
 }
 
 fn attempt_state(attempt: &Attempt) -> &'static str {
-    if attempt.is_over() {
+    if attempt.is_ended() {
         return "ended";
     }
     if attempt.stopping.is_some() {
         return "stopping";
     }
-    match attempt.members.iter().map(|member| member.phase).min() {
-        Some(MemberPhase::Assigned) => "assigned",
-        Some(MemberPhase::Preparing) => "preparing",
+    match attempt.members.iter().map(|rank| rank.phase).min() {
+        Some(RankPhase::Assigned) => "assigned",
+        Some(RankPhase::Preparing) => "preparing",
         _ => "running",
     }
 }
@@ -94,7 +94,7 @@ fn attempt_state(attempt: &Attempt) -> &'static str {
 /// What its node is preparing, why a run waits, or how it ended.
 pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
     match &run.phase {
-        RunPhase::Queued if state.is_held(run) => run.held_words(now_us),
+        RunPhase::Queued if state.is_held(run) => run.describe_hold(now_us),
         RunPhase::Held => Some(match (&run.element, run.spec.after.as_slice()) {
             (Some(element), []) => format!("waits for its turn in {}", element.array),
             (_, after) => {
@@ -105,17 +105,17 @@ pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
         RunPhase::Queued => run
             .last_attempt()
             .and_then(|attempt| attempt.end.as_ref())
-            .map(|end| format!("waits again: {}", end.words()))
-            .or_else(|| absent_nodes(state, run)),
+            .map(|end| format!("waits again: {}", end.describe()))
+            .or_else(|| explain_missing_nodes(state, run)),
         RunPhase::Active => state
-            .kept_on(run)
+            .lost_nodes_of(run)
             .next()
             .map(|node| format!("node {node} is not heard; the run was told to go on there"))
             .or_else(|| {
                 let members = &run.last_attempt()?.members;
-                members.iter().find_map(|member| member.detail.clone())
+                members.iter().find_map(|rank| rank.detail.clone())
             })
-            .or_else(|| idle::idle_words(state, run, now_us))
+            .or_else(|| idle::idle_warning(state, run, now_us))
             .or_else(|| run.stall_notice()),
         RunPhase::Ended { outcome, .. } => match (outcome, &run.cancelled) {
             (RunOutcome::Cancelled, Some(cancelled)) => Some(match &cancelled.reason {
@@ -125,20 +125,20 @@ pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
             _ => run
                 .last_attempt()
                 .and_then(|attempt| attempt.end.as_ref())
-                .map(MemberEnd::words),
+                .map(RankEnd::describe),
         },
     }
 }
 
 /// That a run waits for nodes which have yet to join, and how to add one.
-fn absent_nodes(state: &State, run: &Run) -> Option<String> {
+fn explain_missing_nodes(state: &State, run: &Run) -> Option<String> {
     let waiting = missing_nodes::explain(state, &run.spec, &run.tenant)?;
     let hint = waiting.hint.unwrap_or_default();
     Some(format!("{}; {hint}", waiting.summary))
 }
 
 /// What `platform run` exits with.
-fn client_code(outcome: &RunOutcome, end: Option<&MemberEnd>) -> i32 {
+fn cli_exit_code(outcome: &RunOutcome, end: Option<&RankEnd>) -> i32 {
     match (outcome, end.map(|end| &end.kind)) {
         (RunOutcome::Succeeded, _) => 0,
         (RunOutcome::Cancelled, _) | (RunOutcome::Failed, Some(EndKind::Stopped)) => 143,
@@ -151,7 +151,7 @@ fn client_code(outcome: &RunOutcome, end: Option<&MemberEnd>) -> i32 {
 }
 
 /// How an attempt ended, for programs.
-fn end_kind(attempt: &Attempt, end: &MemberEnd) -> String {
+fn end_kind(attempt: &Attempt, end: &RankEnd) -> String {
     let kind = match (&end.kind, &attempt.stopping) {
         (EndKind::Exited { .. }, _) => "exited",
         (EndKind::Signaled { .. }, _) => "signaled",
@@ -188,22 +188,22 @@ fn attempt_view(run: &Run, attempt: &Attempt) -> AttemptView {
         started_us: attempt.started_us,
         ended_us: attempt.ended_us,
         checkpointed_us: attempt.checkpointed_us,
-        end: attempt.end.as_ref().map(MemberEnd::words),
+        end: attempt.end.as_ref().map(RankEnd::describe),
         end_kind: attempt.end.as_ref().map(|end| end_kind(attempt, end)),
         members: attempt
             .members
             .iter()
-            .map(|member| MemberView {
-                node: member.node.to_string(),
-                state: match member.phase {
-                    MemberPhase::Assigned => "assigned",
-                    MemberPhase::Preparing => "preparing",
-                    MemberPhase::Running => "running",
-                    MemberPhase::Ended => "ended",
+            .map(|rank| MemberView {
+                node: rank.node.to_string(),
+                state: match rank.phase {
+                    RankPhase::Assigned => "assigned",
+                    RankPhase::Preparing => "preparing",
+                    RankPhase::Running => "running",
+                    RankPhase::Ended => "ended",
                 }
                 .to_owned(),
-                devices: member.devices.iter().map(grant_view).collect(),
-                enforcement: member.enforcement.clone(),
+                devices: rank.devices.iter().map(grant_view).collect(),
+                enforcement: rank.enforcement.clone(),
             })
             .collect(),
     }
@@ -227,7 +227,7 @@ fn devices_for<'a>(
     spec: &'a WorkloadSpec,
 ) -> impl Iterator<Item = &'a DeviceDescription> {
     spec.pools()
-        .filter_map(|pool| state.makes().get(pool))
+        .filter_map(|pool| state.node_types().get(pool))
         .flat_map(|makes| makes.keys())
         .flat_map(|make| &make.devices)
 }
@@ -238,29 +238,30 @@ pub fn is_simulated(state: &State, spec: &WorkloadSpec) -> bool {
 }
 
 /// The price of an hour of a whole run.
-pub struct HourPrice {
+pub struct HourlyPrice {
     /// In millionths of the currency: of the dearest device that fits.
     pub micro: u64,
     /// Cheaper devices fit too.
-    pub at_most: bool,
+    pub is_upper_bound: bool,
 }
 
 /// What an hour of the whole run costs.
-pub fn price_per_hour(state: &State, tenant: &TenantName, spec: &WorkloadSpec) -> HourPrice {
+pub fn price_per_hour(state: &State, tenant: &TenantName, spec: &WorkloadSpec) -> HourlyPrice {
     let discount = discount_percent(state.policy(), state.tenants(), tenant, spec);
     let demand = state.policy().demand(spec);
-    let (least, dearest) = devices_for(state, spec)
+    let (min_price, max_price) = devices_for(state, spec)
         .filter(|device| {
             demand.accepts(&device.model)
-                && demand.memory_on(device.memory_mib) <= demand.memory_given_out(device.memory_mib)
+                && demand.memory_on(device.memory_mib)
+                    <= demand.allocatable_memory(device.memory_mib)
         })
         .map(|device| state.policy().charged_price_micro(&device.model, discount))
-        .fold((u64::MAX, 0), |(least, dearest), price| {
-            (price.min(least), price.max(dearest))
+        .fold((u64::MAX, 0), |(min_price, max_price), price| {
+            (price.min(min_price), price.max(max_price))
         });
-    let exact = u128::from(dearest) * u128::from(spec.gpu_milli()) / 1000;
-    HourPrice {
+    let exact = u128::from(max_price) * u128::from(spec.gpu_milli()) / 1000;
+    HourlyPrice {
         micro: u64::try_from(exact).unwrap_or(u64::MAX),
-        at_most: least < dearest && exact > 0,
+        is_upper_bound: min_price < max_price && exact > 0,
     }
 }

@@ -6,10 +6,10 @@ use platform_spec::{Role, RunSpec};
 
 /// A spec as the caller may read it, and the environment variables of which they may only know the names: to members a
 /// value is no secret, for what they run reads their tenant's secrets.
-pub fn shown_spec(identity: &Identity, run: &Run) -> (RunSpec, Vec<String>) {
+pub fn redacted_spec(identity: &Identity, run: &Run) -> (RunSpec, Vec<String>) {
     let mut spec = RunSpec::from(&*run.spec);
     let is_member = identity.role.includes(Role::Member) && identity.may_see(&run.tenant);
-    if is_member || identity.owns(&run.user, run.users_tenant()) {
+    if is_member || identity.owns(&run.user, run.submitter_tenant()) {
         return (spec, Vec::new());
     }
     let hidden = std::mem::take(&mut spec.environment).into_keys().collect();

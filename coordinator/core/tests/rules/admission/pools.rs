@@ -1,6 +1,6 @@
 //! What a run may name as its pools, and where it may be placed.
 
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_core::runs::{Attempt, EndKind};
 use coordinator_fixtures::*;
 use platform_spec::WorkloadSpec;
@@ -22,31 +22,31 @@ fn in_pools(pools: &[&str], spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 /// The pools in which a run is admitted, and what it is warned of.
-fn admitted(world: &World, spec: WorkloadSpec) -> Result<(Vec<String>, Vec<String>), Refusal> {
+fn admit(world: &World, spec: WorkloadSpec) -> Result<(Vec<String>, Vec<String>), Rejection> {
     let admitted = world.state.admit(&tenant_name("default"), None, spec)?;
     let pools = admitted.spec.pools().map(ToString::to_string).collect();
     Ok((pools, admitted.warnings))
 }
 
 #[test]
-fn a_pool_that_is_not_there_or_there_twice_is_refused() {
+fn rejects_unknown_duplicate_or_too_many_pools() {
     let world = world();
-    let refusal = admitted(&world, in_pools(&["a100", "t5"], gpus(1))).expect_err("a typo");
-    assert_eq!(refusal.kind, RefusalKind::NotFound);
-    assert_eq!(refusal.message, "pool \"t5\" does not exist");
-    assert_eq!(refusal.allowed.as_deref(), Some("a100, cpu, default, t4"));
-    let refusal = admitted(&world, in_pools(&["t4", "a100", "t4"], gpus(1))).expect_err("twice");
-    assert_eq!(refusal.message, "pool t4 is named twice");
+    let rejection = admit(&world, in_pools(&["a100", "t5"], gpus(1))).expect_err("a typo");
+    assert_eq!(rejection.kind, RejectionKind::NotFound);
+    assert_eq!(rejection.message, "pool \"t5\" does not exist");
+    assert_eq!(rejection.allowed.as_deref(), Some("a100, cpu, default, t4"));
+    let rejection = admit(&world, in_pools(&["t4", "a100", "t4"], gpus(1))).expect_err("twice");
+    assert_eq!(rejection.message, "pool t4 is named twice");
     let many: Vec<&str> = ["a100", "t4", "cpu"].into_iter().cycle().take(9).collect();
-    let refusal = admitted(&world, in_pools(&many, gpus(1))).expect_err("many");
-    assert_eq!(refusal.message, "9 pools are named");
+    let rejection = admit(&world, in_pools(&many, gpus(1))).expect_err("many");
+    assert_eq!(rejection.message, "9 pools are named");
 }
 
 #[test]
-fn a_pool_that_could_never_hold_a_run_is_left_out_with_a_warning_that_says_why() {
+fn skips_unsuitable_pool_with_warning() {
     let world = world();
     let (pools, warnings) =
-        admitted(&world, in_pools(&["t4", "a100", "cpu"], gpus(4))).expect("one will do");
+        admit(&world, in_pools(&["t4", "a100", "cpu"], gpus(4))).expect("one will do");
     assert_eq!(pools, ["a100"]);
     assert_eq!(
         warnings,
@@ -55,12 +55,12 @@ fn a_pool_that_could_never_hold_a_run_is_left_out_with_a_warning_that_says_why()
             "pool cpu is left out, for the run could never start there: pool cpu has no GPUs",
         ]
     );
-    let refusal = admitted(&world, in_pools(&["t4", "a100"], gpus(8))).expect_err("none will");
-    assert!(refusal.message.contains("pool t4"), "{refusal:?}");
+    let rejection = admit(&world, in_pools(&["t4", "a100"], gpus(8))).expect_err("none will");
+    assert!(rejection.message.contains("pool t4"), "{rejection:?}");
 }
 
 #[test]
-fn what_a_default_fills_in_is_sound_in_every_pool() {
+fn defaults_are_valid_in_every_fallback_pool() {
     let mut world = world();
     let run = world.submit(in_pools(&["t4", "a100", "cpu"], spec()));
     let resolved = &world.run(run).spec;
@@ -84,7 +84,7 @@ fn what_a_default_fills_in_is_sound_in_every_pool() {
 }
 
 #[test]
-fn a_run_is_placed_in_one_of_its_pools_and_a_gang_in_one_alone() {
+fn placement_uses_exactly_one_requested_pool() {
     let mut world = world();
     world.join(describe("bigger", "a100", "4xA100-80G"));
     world.join(describe("smaller", "t4", "2xT4-16G"));
@@ -105,12 +105,12 @@ fn a_run_is_placed_in_one_of_its_pools_and_a_gang_in_one_alone() {
 }
 
 #[test]
-fn an_attempt_of_before_there_were_several_pools_was_placed_in_the_one() {
+fn legacy_attempt_without_pool_uses_primary_pool() {
     let mut world = world();
     let run = world.submit(in_pools(&["a100"], gpus(1)));
     world.place_on(run, &[("big", &[0])]);
     let stored = rmp_serde::to_vec_named(world.attempt(run)).expect("an attempt encodes");
-    let names_a_pool = stored.windows(4).any(|word| word == b"pool");
+    let names_a_pool = stored.windows(4).any(|bytes| bytes == b"pool");
     assert!(!names_a_pool, "as it was written then");
     let read: Attempt = rmp_serde::from_slice(&stored).expect("and decodes");
     assert_eq!(world.run(run).pool_of(&read), Some(&pool_name("a100")));

@@ -1,6 +1,6 @@
 //! Priorities by name and by number, who may use which, and what stays with a run.
 
-use coordinator_admission::{Refusal, RefusalKind};
+use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::Preemption;
 use coordinator_core::runs::{EndKind, RunPhase};
@@ -11,9 +11,9 @@ use platform_spec::{
 };
 
 /// The class of a run that is admitted, or words of the refusal.
-type Answer = Result<&'static str, &'static str>;
+type Expected = Result<&'static str, &'static str>;
 
-fn asked(class: Option<&str>, priority: i32) -> WorkloadSpec {
+fn prioritized(class: Option<&str>, priority: i32) -> WorkloadSpec {
     WorkloadSpec {
         priority_class: class.map(str::to_owned),
         priority,
@@ -33,7 +33,7 @@ fn submit_as(role: Role, tenant: &str, spec: WorkloadSpec) -> Command {
     })
 }
 
-fn submitted(world: &mut World, role: Role, spec: WorkloadSpec) -> RunId {
+fn enqueue(world: &mut World, role: Role, spec: WorkloadSpec) -> RunId {
     match world.accept(submit_as(role, "default", spec)).as_slice() {
         [Event::RunQueued { run, .. }] => *run,
         other => panic!("{other:?}"),
@@ -41,7 +41,7 @@ fn submitted(world: &mut World, role: Role, spec: WorkloadSpec) -> RunId {
 }
 
 /// `high` is for tenant admins, `burst` up to 80 for nlp and those below it.
-fn with_closed_classes() -> World {
+fn with_restricted_classes() -> World {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for (tenant, parent) in [("nlp", None), ("vision", None), ("speech", Some("nlp"))] {
         world.accept(Command::CreateTenant(commands::CreateTenant {
@@ -53,11 +53,11 @@ fn with_closed_classes() -> World {
     world.set_policy(|policy| {
         let high = PriorityClass {
             role: Some(Role::TenantAdmin),
-            ..PriorityClass::open(50)
+            ..PriorityClass::unrestricted(50)
         };
         let burst = PriorityClass {
             tenants: [tenant_name("nlp")].into(),
-            ..PriorityClass::open(80)
+            ..PriorityClass::unrestricted(80)
         };
         policy.priority_classes.insert("high".to_owned(), high);
         policy.priority_classes.insert("burst".to_owned(), burst);
@@ -66,10 +66,10 @@ fn with_closed_classes() -> World {
 }
 
 #[test]
-fn a_class_gives_its_number_and_a_number_its_class() {
+fn maps_between_priority_class_and_number() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for (class, priority) in [("low", -50), ("normal", 0), ("high", 50)] {
-        let run = submitted(&mut world, Role::Member, asked(Some(class), 0));
+        let run = enqueue(&mut world, Role::Member, prioritized(Some(class), 0));
         assert_eq!(world.run(run).spec.priority, priority);
         assert_eq!(world.run(run).spec.priority_class.as_deref(), Some(class));
     }
@@ -82,32 +82,40 @@ fn a_class_gives_its_number_and_a_number_its_class() {
         (50, "high"),
     ];
     for (number, class) in table {
-        let run = submitted(&mut world, Role::Member, asked(None, number));
+        let run = enqueue(&mut world, Role::Member, prioritized(None, number));
         assert_eq!(world.run(run).spec.priority, number);
         assert_eq!(world.run(run).spec.priority_class.as_deref(), Some(class));
     }
-    let admins = submitted(&mut world, Role::TenantAdmin, asked(None, 51));
+    let admins = enqueue(&mut world, Role::TenantAdmin, prioritized(None, 51));
     assert_eq!(
         world.run(admins).spec.priority_class.as_deref(),
         Some("urgent")
     );
     // The number that it resolves to may come back with it, and no other.
-    submitted(&mut world, Role::Member, asked(Some("high"), 50));
-    let refusal = world.refuse(submit_as(Role::Member, "default", asked(Some("high"), 7)));
-    assert_eq!(refusal.kind, RefusalKind::Invalid);
-    let refusal = world.refuse(submit_as(Role::Member, "default", asked(Some("hgih"), 0)));
-    assert_eq!(refusal.message, "priority class \"hgih\" does not exist");
+    enqueue(&mut world, Role::Member, prioritized(Some("high"), 50));
+    let rejection = world.reject(submit_as(
+        Role::Member,
+        "default",
+        prioritized(Some("high"), 7),
+    ));
+    assert_eq!(rejection.kind, RejectionKind::Invalid);
+    let rejection = world.reject(submit_as(
+        Role::Member,
+        "default",
+        prioritized(Some("hgih"), 0),
+    ));
+    assert_eq!(rejection.message, "priority class \"hgih\" does not exist");
     assert_eq!(
-        refusal.allowed.as_deref(),
+        rejection.allowed.as_deref(),
         Some("low (-50), normal (0), high (50), or a number up to 50")
     );
 }
 
 #[test]
-fn a_closed_class_is_closed_by_its_name_and_by_every_number_above_the_open_ones() {
+fn restricted_class_is_enforced_by_name_and_number() {
     let member = Role::Member;
     let admin = Role::TenantAdmin;
-    let table: &[(Role, &str, Option<&str>, i32, Answer)] = &[
+    let table: &[(Role, &str, Option<&str>, i32, Expected)] = &[
         (
             member,
             "vision",
@@ -154,8 +162,8 @@ fn a_closed_class_is_closed_by_its_name_and_by_every_number_above_the_open_ones(
         ),
     ];
     for (role, tenant, class, priority, expected) in table {
-        let mut world = with_closed_classes();
-        let command = submit_as(*role, tenant, asked(*class, *priority));
+        let mut world = with_restricted_classes();
+        let command = submit_as(*role, tenant, prioritized(*class, *priority));
         match expected {
             Ok(class) => {
                 let events = world.accept(command);
@@ -164,37 +172,37 @@ fn a_closed_class_is_closed_by_its_name_and_by_every_number_above_the_open_ones(
                 };
                 assert_eq!(world.run(*run).spec.priority_class.as_deref(), Some(*class));
             }
-            Err(words) => {
-                let refusal: Refusal = world.refuse(command);
-                assert_eq!(refusal.kind, RefusalKind::Refused, "{refusal:?}");
-                assert!(refusal.message.contains(words), "{refusal:?}");
+            Err(fragment) => {
+                let rejection: Rejection = world.reject(command);
+                assert_eq!(rejection.kind, RejectionKind::Refused, "{rejection:?}");
+                assert!(rejection.message.contains(fragment), "{rejection:?}");
                 assert!(
-                    refusal
+                    rejection
                         .allowed
                         .as_ref()
                         .is_some_and(|allowed| allowed.contains("normal (0)")),
-                    "what is open is named: {refusal:?}"
+                    "what is open is named: {rejection:?}"
                 );
-                assert!(refusal.hint.is_some(), "{refusal:?}");
+                assert!(rejection.hint.is_some(), "{rejection:?}");
             }
         }
     }
 }
 
 #[test]
-fn an_array_is_bound_like_a_run() {
+fn priority_restrictions_apply_to_arrays() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let array = |class: &str| {
         Command::SubmitArray(commands::SubmitArray {
-            spec: Box::new(asked(Some(class), 0)),
+            spec: Box::new(prioritized(Some(class), 0)),
             request: Box::new("0-3".parse().expect("an array")),
             tenant: tenant_name("default"),
             user: UserName::new("ana").expect("a good name"),
             role: Some(Role::Member),
         })
     };
-    let refusal = world.refuse(array("urgent"));
-    assert_eq!(refusal.kind, RefusalKind::Refused);
+    let rejection = world.reject(array("urgent"));
+    assert_eq!(rejection.kind, RejectionKind::Refused);
     world.accept(array("low"));
     assert!(
         world
@@ -206,14 +214,18 @@ fn an_array_is_bound_like_a_run() {
 }
 
 #[test]
-fn without_classes_every_number_is_open_and_no_name_is() {
+fn accepts_only_numeric_priority_without_classes() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.set_policy(|policy| policy.priority_classes.clear());
-    let run = submitted(&mut world, Role::Member, asked(None, 100));
+    let run = enqueue(&mut world, Role::Member, prioritized(None, 100));
     assert_eq!(world.run(run).spec.priority_class, None);
     assert_eq!(
         world
-            .refuse(submit_as(Role::Member, "default", asked(Some("high"), 0)))
+            .reject(submit_as(
+                Role::Member,
+                "default",
+                prioritized(Some("high"), 0)
+            ))
             .allowed
             .as_deref(),
         Some("no priority class is open to you")
@@ -221,56 +233,62 @@ fn without_classes_every_number_is_open_and_no_name_is() {
 }
 
 #[test]
-fn a_change_of_the_classes_leaves_those_that_were_admitted_as_they_are() {
+fn class_changes_do_not_affect_admitted_runs() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.set_policy(|policy| policy.minimum_run_ms = 0);
-    let low = submitted(&mut world, Role::Member, asked(Some("low"), 0));
+    let low = enqueue(&mut world, Role::Member, prioritized(Some("low"), 0));
     assert_eq!(world.plan_and_place(), [low]);
-    let before = submitted(&mut world, Role::Member, asked(Some("high"), 0));
+    let before = enqueue(&mut world, Role::Member, prioritized(Some("high"), 0));
     world.set_policy(|policy| {
         policy.priority_classes.insert(
             "high".to_owned(),
             PriorityClass {
                 never_preempts: true,
-                ..PriorityClass::open(60)
+                ..PriorityClass::unrestricted(60)
             },
         );
         policy.priority_classes.remove("low");
     });
-    let after = submitted(&mut world, Role::Member, asked(Some("high"), 0));
+    let after = enqueue(&mut world, Role::Member, prioritized(Some("high"), 0));
     assert_eq!(world.run(low).spec.priority_class.as_deref(), Some("low"));
-    let right = |run: RunId| {
+    let preempts = |run: RunId| {
         world
             .state
-            .claim_on(world.run(run), world.run(low))
+            .preemption_reason(world.run(run), world.run(low))
             .is_some()
     };
-    assert_eq!((world.run(before).spec.priority, right(before)), (50, true));
-    assert_eq!((world.run(after).spec.priority, right(after)), (60, false));
+    assert_eq!(
+        (world.run(before).spec.priority, preempts(before)),
+        (50, true)
+    );
+    assert_eq!(
+        (world.run(after).spec.priority, preempts(after)),
+        (60, false)
+    );
 }
 
 /// A class that goes before most and stops nobody, where anybody may be stopped at once.
-fn with_patient_class(world: &mut World) {
+fn add_non_preempting_class(world: &mut World) {
     world.set_policy(|policy| {
         policy.minimum_run_ms = 0;
         policy.priority_classes.insert(
             "patient".to_owned(),
             PriorityClass {
                 never_preempts: true,
-                ..PriorityClass::open(90)
+                ..PriorityClass::unrestricted(90)
             },
         );
     });
 }
 
 #[test]
-fn a_class_that_stops_nobody_goes_first_and_waits_for_room() {
+fn non_preempting_class_queues_first_and_waits() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    with_patient_class(&mut world);
-    let running = submitted(&mut world, Role::Member, asked(Some("low"), 0));
+    add_non_preempting_class(&mut world);
+    let running = enqueue(&mut world, Role::Member, prioritized(Some("low"), 0));
     assert_eq!(world.plan_and_place(), [running]);
-    let normal = submitted(&mut world, Role::Member, asked(None, -50));
-    let patient = submitted(&mut world, Role::Member, asked(Some("patient"), 0));
+    let normal = enqueue(&mut world, Role::Member, prioritized(None, -50));
+    let patient = enqueue(&mut world, Role::Member, prioritized(Some("patient"), 0));
     let plan = coordinator_scheduler::plan(&world.state, world.now_us);
     assert!(plan.preemptions.is_empty(), "{plan:?}");
     // A planner that proposes it all the same is refused.
@@ -297,18 +315,18 @@ fn a_class_that_stops_nobody_goes_first_and_waits_for_room() {
 }
 
 #[test]
-fn a_run_that_stops_nobody_keeps_none_behind_it_from_taking_what_they_may() {
+fn non_preempting_run_does_not_block_later_preemptors() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
-    with_patient_class(&mut world);
-    let saved = submitted(&mut world, Role::Member, asked(Some("low"), 0));
+    add_non_preempting_class(&mut world);
+    let saved = enqueue(&mut world, Role::Member, prioritized(Some("low"), 0));
     world.now_us += 1_000_000;
     assert_eq!(world.plan_and_place(), [saved]);
     world.now_us += 60_000_000;
-    let fresh = submitted(&mut world, Role::Member, asked(Some("low"), 0));
+    let fresh = enqueue(&mut world, Role::Member, prioritized(Some("low"), 0));
     assert_eq!(world.plan_and_place(), [fresh]);
     world.now_us += 1_000_000;
-    let patient = submitted(&mut world, Role::Member, asked(Some("patient"), 0));
-    let high = submitted(&mut world, Role::Member, asked(Some("high"), 0));
+    let patient = enqueue(&mut world, Role::Member, prioritized(Some("patient"), 0));
+    let high = enqueue(&mut world, Role::Member, prioritized(Some("high"), 0));
     // Of two that are below it, the one that loses least.
     assert_eq!(world.plan_and_preempt(), [fresh]);
     world.end(fresh, 0, EndKind::Stopped);
@@ -318,26 +336,30 @@ fn a_run_that_stops_nobody_keeps_none_behind_it_from_taking_what_they_may() {
 }
 
 #[test]
-fn classes_that_could_never_be_kept_are_refused() {
+fn rejects_invalid_priority_classes() {
     let mut world = World::new();
-    let of_role = |role| PriorityClass {
+    let for_role = |role| PriorityClass {
         role: Some(role),
-        ..PriorityClass::open(50)
+        ..PriorityClass::unrestricted(50)
     };
-    let nobodys = PriorityClass {
+    let unknown_tenant = PriorityClass {
         tenants: [tenant_name("nobody")].into(),
-        ..PriorityClass::open(50)
+        ..PriorityClass::unrestricted(50)
     };
     let table: &[(&str, PriorityClass, &str)] = &[
-        ("7up", PriorityClass::open(7), "beginning with a letter"),
-        ("High", PriorityClass::open(7), "lower-case"),
-        ("high", PriorityClass::open(101), "-100 to 100"),
-        ("high", of_role(Role::Agent), "member, tenant-admin"),
-        ("high", of_role(Role::Viewer), "member, tenant-admin"),
-        ("high", nobodys, "default"),
+        (
+            "7up",
+            PriorityClass::unrestricted(7),
+            "beginning with a letter",
+        ),
+        ("High", PriorityClass::unrestricted(7), "lower-case"),
+        ("high", PriorityClass::unrestricted(101), "-100 to 100"),
+        ("high", for_role(Role::Agent), "member, tenant-admin"),
+        ("high", for_role(Role::Viewer), "member, tenant-admin"),
+        ("high", unknown_tenant, "default"),
     ];
-    let refused = |world: &mut World, policy: Policy| {
-        world.refuse(Command::SetPolicy(commands::SetPolicy {
+    let reject = |world: &mut World, policy: Policy| {
+        world.reject(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }))
     };
@@ -346,30 +368,31 @@ fn classes_that_could_never_be_kept_are_refused() {
         policy
             .priority_classes
             .insert((*name).to_owned(), class.clone());
-        let refusal = refused(&mut world, policy);
-        assert_eq!(refusal.kind, RefusalKind::Invalid, "{refusal:?}");
+        let rejection = reject(&mut world, policy);
+        assert_eq!(rejection.kind, RejectionKind::Invalid, "{rejection:?}");
         assert!(
-            refusal
+            rejection
                 .allowed
                 .as_ref()
                 .is_some_and(|text| text.contains(allowed)),
-            "{refusal:?}"
+            "{rejection:?}"
         );
     }
     let mut policy = world.state.policy().clone();
     for number in 0..40 {
-        policy
-            .priority_classes
-            .insert(format!("class-{number}"), PriorityClass::open(number));
+        policy.priority_classes.insert(
+            format!("class-{number}"),
+            PriorityClass::unrestricted(number),
+        );
     }
     assert_eq!(
-        refused(&mut world, policy).allowed.as_deref(),
+        reject(&mut world, policy).allowed.as_deref(),
         Some("up to 32")
     );
 }
 
 #[test]
-fn an_entry_written_before_there_were_classes_is_read_and_does_what_it_did() {
+fn legacy_submit_without_role_keeps_its_priority() {
     #[derive(serde::Serialize)]
     #[serde(rename_all = "snake_case")]
     enum OldCommand {
@@ -380,7 +403,7 @@ fn an_entry_written_before_there_were_classes_is_read_and_does_what_it_did() {
         },
     }
     let old = rmp_serde::to_vec_named(&OldCommand::Submit {
-        spec: Box::new(asked(None, 100)),
+        spec: Box::new(prioritized(None, 100)),
         tenant: tenant_name("default"),
         user: UserName::new("ana").expect("a good name"),
     })

@@ -1,6 +1,6 @@
 //! What a submit may ask, and how each refusal says what was given, what is allowed, what to do.
 
-use coordinator_admission::{Refusal, RefusalKind, runs};
+use coordinator_admission::{Rejection, RejectionKind, runs};
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
@@ -22,22 +22,22 @@ fn warning(before_ms: u64) -> Warning {
     }
 }
 
-fn refusal(change: impl FnOnce(&mut WorkloadSpec)) -> Refusal {
+fn rejection(change: impl FnOnce(&mut WorkloadSpec)) -> Rejection {
     let mut spec = spec();
     change(&mut spec);
-    let refusal = world().refuse(submit(spec));
-    let first = refusal.message.chars().next().expect("a message");
+    let rejection = world().reject(submit(spec));
+    let first = rejection.message.chars().next().expect("a message");
     assert!(
-        !first.is_uppercase() || refusal.message.starts_with("GPU"),
+        !first.is_uppercase() || rejection.message.starts_with("GPU"),
         "{}",
-        refusal.message
+        rejection.message
     );
-    assert!(!refusal.message.ends_with('.'), "{}", refusal.message);
-    refusal
+    assert!(!rejection.message.ends_with('.'), "{}", rejection.message);
+    rejection
 }
 
 #[test]
-fn malformed_specs_are_invalid_and_name_what_was_given() {
+fn malformed_spec_errors_name_the_invalid_value() {
     type Change = fn(&mut WorkloadSpec);
     let table: &[(Change, &str)] = &[
         (|s| s.name = String::new(), "run name \"\""),
@@ -134,47 +134,47 @@ fn malformed_specs_are_invalid_and_name_what_was_given() {
         ),
     ];
     for (change, expected) in table {
-        let refusal = refusal(change);
-        assert_eq!(refusal.kind, RefusalKind::Invalid, "{refusal:?}");
+        let rejection = rejection(change);
+        assert_eq!(rejection.kind, RejectionKind::Invalid, "{rejection:?}");
         assert!(
-            refusal.message.contains(expected),
-            "{refusal:?} / {expected}"
+            rejection.message.contains(expected),
+            "{rejection:?} / {expected}"
         );
     }
 }
 
 #[test]
-fn what_the_platform_sets_itself_is_refused() {
-    let refusal = refusal(|s| {
+fn rejects_reserved_environment_variable() {
+    let rejection = rejection(|s| {
         drop(
             s.environment
                 .insert("PLATFORM_RUN_ID".to_owned(), "x".to_owned()),
         )
     });
-    assert_eq!(refusal.kind, RefusalKind::Refused);
-    assert!(refusal.message.contains("PLATFORM_RUN_ID"));
+    assert_eq!(rejection.kind, RejectionKind::Refused);
+    assert!(rejection.message.contains("PLATFORM_RUN_ID"));
 }
 
 #[test]
-fn unknown_pools_tenants_and_models_are_named_with_what_there_is() {
-    let pool = refusal(|s| s.pool = Some(pool_name("gold")));
-    assert_eq!(pool.kind, RefusalKind::NotFound);
+fn unknown_pool_tenant_or_gpu_model_lists_alternatives() {
+    let pool = rejection(|s| s.pool = Some(pool_name("gold")));
+    assert_eq!(pool.kind, RejectionKind::NotFound);
     assert_eq!(pool.message, "pool \"gold\" does not exist");
     assert_eq!(pool.allowed.as_deref(), Some("cpu, default"));
 
-    let tenant = refusal(|s| s.tenant = Some(tenant_name("acme")));
-    assert_eq!(tenant.kind, RefusalKind::NotFound);
+    let tenant = rejection(|s| s.tenant = Some(tenant_name("acme")));
+    assert_eq!(tenant.kind, RejectionKind::NotFound);
     assert_eq!(tenant.message, "tenant \"acme\" does not exist");
     assert_eq!(tenant.allowed.as_deref(), Some("default"));
 
-    let model = refusal(|s| s.gpu_model = Some("B200".to_owned()));
-    assert_eq!(model.kind, RefusalKind::Refused);
+    let model = rejection(|s| s.gpu_model = Some("B200".to_owned()));
+    assert_eq!(model.kind, RejectionKind::Refused);
     assert_eq!(model.message, "GPU model \"B200\" is not in pool default");
     assert_eq!(model.allowed.as_deref(), Some("A100-80G, T4-16G"));
 }
 
 #[test]
-fn a_pool_without_nodes_says_which_pools_have_some() {
+fn empty_pool_error_lists_pools_with_nodes() {
     let mut world = world();
     world.accept(Command::SetPool(commands::SetPool {
         pool: pool_name("empty"),
@@ -183,16 +183,16 @@ fn a_pool_without_nodes_says_which_pools_have_some() {
         age_bound_ms: None,
         must_exist: Some(false),
     }));
-    let refusal = world.refuse(submit(WorkloadSpec {
+    let rejection = world.reject(submit(WorkloadSpec {
         pool: Some(pool_name("empty")),
         ..spec()
     }));
-    assert_eq!(refusal.message, "pool empty has no nodes");
-    assert_eq!(refusal.allowed.as_deref(), Some("cpu, default"));
+    assert_eq!(rejection.message, "pool empty has no nodes");
+    assert_eq!(rejection.allowed.as_deref(), Some("cpu, default"));
 }
 
 #[test]
-fn what_no_node_could_ever_hold_is_refused_with_the_largest_that_would_fit() {
+fn oversized_request_error_reports_largest_fit() {
     type Change = fn(&mut WorkloadSpec);
     let table: &[(Change, &str, &str)] = &[
         (|s| s.gpus = Some(5), "5 GPUs on one node", "up to --gpus 4"),
@@ -261,19 +261,22 @@ fn what_no_node_could_ever_hold_is_refused_with_the_largest_that_would_fit() {
             world().submit(large);
             continue;
         }
-        let refusal = refusal(change);
-        assert_eq!(refusal.kind, RefusalKind::Refused, "{refusal:?}");
-        assert!(refusal.message.contains(message), "{refusal:?} / {message}");
+        let rejection = rejection(change);
+        assert_eq!(rejection.kind, RejectionKind::Refused, "{rejection:?}");
+        assert!(
+            rejection.message.contains(message),
+            "{rejection:?} / {message}"
+        );
         assert_eq!(
-            refusal.allowed.as_deref().unwrap_or(""),
+            rejection.allowed.as_deref().unwrap_or(""),
             *allowed,
-            "{refusal:?}"
+            "{rejection:?}"
         );
     }
 }
 
 #[test]
-fn a_cordoned_node_still_counts_for_what_could_ever_fit() {
+fn cordoned_node_counts_for_admission() {
     let mut world = World::with_nodes(&[("node-1", "4xA100-80G")]);
     world.accept(Command::Cordon(commands::Cordon {
         node: node_name("node-1"),
@@ -283,7 +286,7 @@ fn a_cordoned_node_still_counts_for_what_could_ever_fit() {
 }
 
 #[test]
-fn defaults_are_one_gpu_where_there_are_some_and_none_elsewhere() {
+fn defaults_to_one_gpu_only_in_gpu_pools() {
     let mut world = world();
     let run = world.submit(spec());
     assert_eq!(world.run(run).spec.gpus, Some(1));
@@ -297,7 +300,7 @@ fn defaults_are_one_gpu_where_there_are_some_and_none_elsewhere() {
 }
 
 #[test]
-fn missing_tags_name_the_keys_the_allowed_values_and_the_exact_flags() {
+fn missing_tag_error_lists_keys_values_and_flags() {
     let mut world = world();
     world.set_policy(|policy| {
         policy.required_tags = BTreeMap::from([
@@ -312,15 +315,18 @@ fn missing_tags_name_the_keys_the_allowed_values_and_the_exact_flags() {
         tags: BTreeMap::new(),
         ..spec()
     };
-    let refusal = world.refuse(submit(bare.clone()));
-    assert_eq!(refusal.kind, RefusalKind::Refused);
-    assert_eq!(refusal.message, "required cost tags missing: project, team");
+    let rejection = world.reject(submit(bare.clone()));
+    assert_eq!(rejection.kind, RejectionKind::Refused);
     assert_eq!(
-        refusal.allowed.as_deref(),
+        rejection.message,
+        "required cost tags missing: project, team"
+    );
+    assert_eq!(
+        rejection.allowed.as_deref(),
         Some("project=any value; team=nlp|vision")
     );
     assert_eq!(
-        refusal.hint.as_deref(),
+        rejection.hint.as_deref(),
         Some("add --tag project=VALUE --tag team=nlp")
     );
 
@@ -331,13 +337,13 @@ fn missing_tags_name_the_keys_the_allowed_values_and_the_exact_flags() {
         ]),
         ..spec()
     };
-    let refusal = world.refuse(submit(wrong));
+    let rejection = world.reject(submit(wrong));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "cost tag team=sales is not an allowed value"
     );
-    assert_eq!(refusal.allowed.as_deref(), Some("team=nlp|vision"));
-    assert_eq!(refusal.hint.as_deref(), Some("use --tag team=nlp"));
+    assert_eq!(rejection.allowed.as_deref(), Some("team=nlp|vision"));
+    assert_eq!(rejection.hint.as_deref(), Some("use --tag team=nlp"));
 
     world.set_policy(|policy| policy.tag_mode = TagMode::Warn);
     match world.accept(submit(bare.clone())).as_slice() {
@@ -359,14 +365,14 @@ fn missing_tags_name_the_keys_the_allowed_values_and_the_exact_flags() {
 }
 
 #[test]
-fn the_first_policy_wants_a_team() {
-    let refusal = refusal(|s| s.tags.clear());
-    assert_eq!(refusal.message, "required cost tag missing: team");
-    assert_eq!(refusal.hint.as_deref(), Some("add --tag team=VALUE"));
+fn default_policy_requires_team_tag() {
+    let rejection = rejection(|s| s.tags.clear());
+    assert_eq!(rejection.message, "required cost tag missing: team");
+    assert_eq!(rejection.hint.as_deref(), Some("add --tag team=VALUE"));
 }
 
 #[test]
-fn more_than_the_whole_quota_is_refused_and_less_waits() {
+fn rejects_run_above_tenant_limit_and_queues_smaller_ones() {
     let mut world = world();
     world.accept(Command::SetQuota(QuotaChange {
         tenant: tenant_name("default"),
@@ -376,19 +382,19 @@ fn more_than_the_whole_quota_is_refused_and_less_waits() {
         limit_milli: Some(1_500),
         lend_milli: None,
     }));
-    let refusal = world.refuse(submit(gpus(2)));
+    let rejection = world.reject(submit(gpus(2)));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "2 GPUs are asked for, and tenant default has a limit of 1.5 in pool default"
     );
-    assert_eq!(refusal.allowed.as_deref(), Some("up to 1.5 GPUs"));
+    assert_eq!(rejection.allowed.as_deref(), Some("up to 1.5 GPUs"));
     assert!(
-        refusal
+        rejection
             .hint
             .expect("a hint")
             .contains("platform quotas set default")
     );
-    world.refuse(submit(gang(2)));
+    world.reject(submit(gang(2)));
     world.submit(gpus(1));
     world.submit(gpus(1));
     assert_eq!(world.plan_and_place().len(), 1);
@@ -413,23 +419,23 @@ fn for_model(model: &str, spec: WorkloadSpec) -> WorkloadSpec {
 }
 
 #[test]
-fn a_model_may_not_ask_for_more_than_its_cap() {
+fn rejects_gpu_memory_above_model_cap() {
     let mut world = with_caps();
-    let asking = |memory| WorkloadSpec {
+    let with_memory = |memory| WorkloadSpec {
         gpu_memory_mib: Some(memory),
         ..for_model("bert-base", gpus(1))
     };
-    let refusal = world.refuse(submit(asking(20_481)));
+    let rejection = world.reject(submit(with_memory(20_481)));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "model bert-base may use at most 20480 MiB of each GPU, and 20481 MiB are asked for"
     );
-    assert_eq!(refusal.hint.as_deref(), Some("add --gpu-memory 20480M"));
-    world.submit(asking(20_480));
+    assert_eq!(rejection.hint.as_deref(), Some("add --gpu-memory 20480M"));
+    world.submit(with_memory(20_480));
 }
 
 #[test]
-fn a_model_that_asks_for_nothing_is_given_no_more_than_its_cap() {
+fn default_gpu_memory_respects_model_cap() {
     let mut world = with_caps();
     let run = world.submit(for_model("bert-tiny", gpus(1)));
     assert_eq!(world.run(run).spec.gpu_memory_mib, Some(1_024));
@@ -441,7 +447,7 @@ fn a_model_that_asks_for_nothing_is_given_no_more_than_its_cap() {
 }
 
 #[test]
-fn a_cap_above_the_model_of_gpu_asked_for_does_not_get_in_the_way() {
+fn ignores_cap_above_memory_of_requested_gpu_model() {
     let mut world = with_caps();
     // The whole of a T4 is 16 GiB, below the cap of 20: the A100s of the pool do not matter.
     let run = world.submit(WorkloadSpec {
@@ -452,7 +458,7 @@ fn a_cap_above_the_model_of_gpu_asked_for_does_not_get_in_the_way() {
 }
 
 #[test]
-fn a_larger_gpu_that_joins_later_gives_a_model_no_more_than_its_cap() {
+fn model_cap_applies_to_larger_gpu_added_later() {
     let mut world = World::with_nodes(&[("node-1", "T4-16G")]);
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib = BTreeMap::from([("*".to_owned(), 20_480)]);
@@ -464,7 +470,7 @@ fn a_larger_gpu_that_joins_later_gives_a_model_no_more_than_its_cap() {
 }
 
 #[test]
-fn a_cap_lowered_while_a_run_waits_holds_when_it_starts() {
+fn lowered_cap_applies_to_queued_run() {
     let mut world = with_caps();
     let run = world.submit(for_model("bert-base", gpus(1)));
     world.set_policy(|policy| {
@@ -477,13 +483,13 @@ fn a_cap_lowered_while_a_run_waits_holds_when_it_starts() {
 }
 
 #[test]
-fn every_field_that_a_default_filled_in_is_named() {
+fn admission_lists_defaulted_fields() {
     let world = world();
-    let around = world
+    let context = world
         .state
-        .surroundings(&tenant_name("default"))
+        .admission_context(&tenant_name("default"))
         .expect("the first tenant");
-    let admitted = runs::resolve(around, spec()).expect("admitted");
+    let admitted = runs::resolve(context, spec()).expect("admitted");
     assert_eq!(admitted.defaulted, ["pool", "gpus"]);
     assert!(admitted.warnings.is_empty());
 }

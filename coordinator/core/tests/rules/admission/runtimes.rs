@@ -3,14 +3,14 @@
 
 use crate::deployments::rollout;
 use coordinator_admission::runs::resolve;
-use coordinator_admission::{NodeDescription, RefusalKind};
+use coordinator_admission::{NodeDescription, RejectionKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::ReleasePhase;
 use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::explain::{WaitKind, explain};
 use platform_spec::{
-    DEFAULT_IMAGE_LEVEL, LaunchOptions, MemberPhase, PACKAGE_INDEXES_LEVEL, Policy, RunId,
+    DEFAULT_IMAGE_LEVEL, LaunchOptions, PACKAGE_INDEXES_LEVEL, Policy, RankPhase, RunId,
     WorkloadSpec,
 };
 use std::collections::BTreeMap;
@@ -27,13 +27,13 @@ fn node(runtimes: &[&str]) -> NodeDescription {
 }
 
 /// One node that offers these.
-fn offering(runtimes: &[&str]) -> World {
+fn with_runtimes(runtimes: &[&str]) -> World {
     let mut world = World::new();
     world.join(node(runtimes));
     world
 }
 
-fn on(image: &str) -> WorkloadSpec {
+fn with_image(image: &str) -> WorkloadSpec {
     WorkloadSpec {
         image: Some(image.to_owned()),
         ..spec()
@@ -48,31 +48,36 @@ fn with_default(policy: &Policy, image: &str) -> Policy {
 }
 
 #[test]
-fn where_no_node_offers_what_a_run_wants_it_is_refused_with_what_to_do() {
+fn rejects_unsupported_runtime_with_hint() {
     let table: [(&[&str], WorkloadSpec, &str, &str); 4] = [
         (&["docker"], spec(), "process", "add --image IMAGE"),
-        (&["process"], on(IMAGE), "docker", "leave out --image"),
+        (
+            &["process"],
+            with_image(IMAGE),
+            "docker",
+            "leave out --image",
+        ),
         (&[], spec(), "process", "platform pools list"),
-        (&[], on(IMAGE), "docker", "platform pools list"),
+        (&[], with_image(IMAGE), "docker", "platform pools list"),
     ];
-    for (offered, asked, wanted, hint) in table {
-        let refusal = offering(offered).refuse(submit(asked));
+    for (offered, request, required, hint) in table {
+        let rejection = with_runtimes(offered).reject(submit(request));
         // Releases and answers keep these words in the state: they are the same in every version.
-        let message = format!("no node of pool default offers the {wanted} runtime");
-        assert_eq!(refusal.message, message);
-        let given = refusal.hint.unwrap_or_default();
-        assert!(given.contains(hint), "{offered:?}: {given}");
+        let message = format!("no node of pool default offers the {required} runtime");
+        assert_eq!(rejection.message, message);
+        let actual = rejection.hint.unwrap_or_default();
+        assert!(actual.contains(hint), "{offered:?}: {actual}");
     }
 }
 
 #[test]
-fn where_the_runtime_alone_is_in_the_way_of_a_gpu_no_pool_is_said_to_have_none() {
-    let mut world = offering(&["docker"]);
+fn runtime_mismatch_is_not_reported_as_missing_gpus() {
+    let mut world = with_runtimes(&["docker"]);
     world.join(describe("node-2", "default", ""));
-    let refusal = world.refuse(submit(spec()));
+    let rejection = world.reject(submit(spec()));
     let message = "no node of pool default that could hold it offers the process runtime";
-    assert_eq!(refusal.message, message);
-    let hint = refusal.hint.unwrap_or_default();
+    assert_eq!(rejection.message, message);
+    let hint = rejection.hint.unwrap_or_default();
     assert!(hint.contains("--image IMAGE"), "{hint}");
     // A warning stays in the state, with the same words in every version.
     world.join(describe("node-3", "t4", "1xT4-16G"));
@@ -81,8 +86,11 @@ fn where_the_runtime_alone_is_in_the_way_of_a_gpu_no_pool_is_said_to_have_none()
         fallback_pools: vec![pool_name("t4")],
         ..gpus(1)
     };
-    let around = world.state.surroundings(&tenant_name("default")).unwrap();
-    let warnings = resolve(around, several).unwrap().warnings;
+    let context = world
+        .state
+        .admission_context(&tenant_name("default"))
+        .unwrap();
+    let warnings = resolve(context, several).unwrap().warnings;
     assert!(
         warnings[0].ends_with("pool default has no GPUs"),
         "{warnings:?}"
@@ -90,71 +98,74 @@ fn where_the_runtime_alone_is_in_the_way_of_a_gpu_no_pool_is_said_to_have_none()
 }
 
 #[test]
-fn a_node_that_takes_containers_alone_from_now_on_keeps_its_processes_and_gets_no_more() {
-    let mut world = offering(&["process"]);
-    let lives = world.submit(gpus(1));
-    world.place_on(lives, &[("node-1", &[0])]);
-    world.report(lives, 0, MemberPhase::Running);
-    let waits = world.submit(gpus(1));
+fn container_only_node_keeps_existing_processes_but_starts_none() {
+    let mut world = with_runtimes(&["process"]);
+    let running = world.submit(gpus(1));
+    world.place_on(running, &[("node-1", &[0])]);
+    world.report(running, 0, RankPhase::Running);
+    let queued = world.submit(gpus(1));
     world.join(node(&["docker"]));
-    assert_eq!(world.run(lives).phase, RunPhase::Active);
+    assert_eq!(world.run(running).phase, RunPhase::Active);
     assert!(world.plan_and_place().is_empty());
-    let says_what_to_do = |world: &World, tier| {
-        let why = explain(&world.state, world.run(waits));
-        assert_eq!(why.tier, tier);
-        let hint = why.hint.unwrap_or_default();
+    let assert_hint = |world: &World, tier| {
+        let explanation = explain(&world.state, world.run(queued));
+        assert_eq!(explanation.tier, tier);
+        let hint = explanation.hint.unwrap_or_default();
         assert!(hint.contains("--image IMAGE"), "{hint}");
     };
-    says_what_to_do(&world, Tier::WaitingForNodes);
+    assert_hint(&world, WaitKind::WaitingForNodes);
     // Whoever is not ready has no say.
     world.join(describe("node-2", "default", "2xA100-80G"));
     world.accept(Command::Cordon(commands::Cordon {
         node: node_name("node-2"),
         reason: "a new disk".to_owned(),
     }));
-    says_what_to_do(&world, Tier::WaitingForCapacity);
+    assert_hint(&world, WaitKind::WaitingForCapacity);
 
     // Whoever plays again what was has a node that takes it.
-    let frame = world.state.frame(0);
+    let frame = world.state.replay_baseline(0);
     let mut nodes = frame.nodes().values();
     assert!(nodes.all(|node| node.description.runtimes.contains("process")));
 }
 
 #[test]
-fn who_names_no_image_gets_the_one_for_all_and_whoever_is_there_stays_as_it_is() {
-    let mut world = offering(&["docker", "process"]);
+fn default_image_applies_only_to_new_runs_without_image() {
+    let mut world = with_runtimes(&["docker", "process"]);
     let before = world.submit(WorkloadSpec {
         retries: 1,
         ..gpus(1)
     });
     world.set_policy(|policy| *policy = with_default(policy, IMAGE));
     let image = |world: &World, run: RunId| world.run(run).spec.image.clone();
-    let around = world.state.surroundings(&tenant_name("default")).unwrap();
-    let defaulted = resolve(around, spec()).unwrap().defaulted;
+    let context = world
+        .state
+        .admission_context(&tenant_name("default"))
+        .unwrap();
+    let defaulted = resolve(context, spec()).unwrap().defaulted;
     assert_eq!(defaulted, ["image", "pool", "gpus"]);
     let run = world.submit(spec());
     assert_eq!(image(&world, run).as_deref(), Some(IMAGE));
     let element = world.submit_array("0-1", spec()).first_run();
     assert_eq!(image(&world, element).as_deref(), Some(IMAGE));
-    let own = world.submit(on("team/train:7"));
+    let own = world.submit(with_image("team/train:7"));
     assert_eq!(image(&world, own).as_deref(), Some("team/train:7"));
 
     world.place_on(before, &[("node-1", &[0])]);
-    world.report(before, 0, MemberPhase::Running);
+    world.report(before, 0, RankPhase::Running);
     world.end(before, 0, EndKind::Exited { code: 1 });
     assert_eq!(world.run(before).phase, RunPhase::Queued, "it tries again");
     assert_eq!(image(&world, before), None);
-    assert_eq!(world.state.frame(0).policy().default_image, None);
+    assert_eq!(world.state.replay_baseline(0).policy().default_image, None);
 }
 
 #[test]
-fn what_serves_a_model_has_the_image_of_its_framework_or_none() {
+fn replicas_ignore_default_image() {
     // Nobody could be in a container here.
     let mut world = World::with_nodes(&[("node-1", ""), ("node-2", "")]);
     world.set_policy(|policy| *policy = with_default(policy, IMAGE));
-    let refusal = world.refuse(submit(spec()));
-    assert!(refusal.message.contains("docker"), "{refusal:?}");
-    let hint = refusal.hint.unwrap_or_default();
+    let rejection = world.reject(submit(spec()));
+    assert!(rejection.message.contains("docker"), "{rejection:?}");
+    let hint = rejection.hint.unwrap_or_default();
     assert!(hint.contains("by the policy"), "{hint}");
     world.accept(rollout::deploy(rollout::request(1)));
     rollout::validate(&mut world, 1, 0);
@@ -166,25 +177,27 @@ fn what_serves_a_model_has_the_image_of_its_framework_or_none() {
 }
 
 #[test]
-fn an_image_for_all_is_tried_on_what_was_submitted() {
-    let mut world = offering(&["process"]);
+fn policy_dry_run_checks_default_image() {
+    let mut world = with_runtimes(&["process"]);
     let run = world.submit(spec());
     let policy = with_default(world.state.policy(), IMAGE);
-    let (judged, refused) = world.state.rehearse(&policy, 0, 100, |_| Ok(()));
-    let refused: Vec<String> = refused.into_iter().map(|one| one.what).collect();
-    assert_eq!((judged, refused), (1, vec![run.to_string()]));
+    let (checked, rejected) = world.state.dry_run_policy(&policy, 0, 100, |_| Ok(()));
+    let rejected: Vec<String> = rejected.into_iter().map(|one| one.subject).collect();
+    assert_eq!((checked, rejected), (1, vec![run.to_string()]));
 
     // Taken away, or another in its place: what it filled in does not count.
-    let mut world = offering(&["process", "docker"]);
+    let mut world = with_runtimes(&["process", "docker"]);
     world.set_policy(|policy| *policy = with_default(policy, IMAGE));
     world.submit(spec());
     world.join(node(&["process"]));
-    let (judged, refused) = world.state.rehearse(&Policy::default(), 0, 100, |_| Ok(()));
-    assert!(judged == 1 && refused.is_empty(), "{refused:?}");
+    let (checked, rejected) = world
+        .state
+        .dry_run_policy(&Policy::default(), 0, 100, |_| Ok(()));
+    assert!(checked == 1 && rejected.is_empty(), "{rejected:?}");
 }
 
 #[test]
-fn packages_are_bound_to_addresses_without_a_password_once_every_coordinator_knows_how() {
+fn package_indexes_are_validated_and_feature_gated() {
     let mut world = World::new();
     let policy = world.state.policy().clone();
     let bind = |packages: &str, url: &str| {
@@ -196,8 +209,8 @@ fn packages_are_bound_to_addresses_without_a_password_once_every_coordinator_kno
     };
     let url = "https://packages.example/simple";
     for packages in ["", "Acme", "acme_core", "acme--core", "-acme", "a*b", "a b"] {
-        let refusal = world.refuse(bind(packages, url));
-        assert_eq!(refusal.kind, RefusalKind::Invalid, "{packages}");
+        let rejection = world.reject(bind(packages, url));
+        assert_eq!(rejection.kind, RejectionKind::Invalid, "{packages}");
     }
     for url in [
         "",
@@ -206,11 +219,11 @@ fn packages_are_bound_to_addresses_without_a_password_once_every_coordinator_kno
         "https://",
         "https://a b",
     ] {
-        let refusal = world.refuse(bind("acme-*", url));
-        assert_eq!(refusal.kind, RefusalKind::Invalid, "{url}");
+        let rejection = world.reject(bind("acme-*", url));
+        assert_eq!(rejection.kind, RejectionKind::Invalid, "{url}");
     }
-    let refusal = world.refuse(bind("acme-*", "https://ana:secret@packages.example/simple"));
-    assert!(refusal.message.contains("password") && !refusal.message.contains("secret"));
+    let rejection = world.reject(bind("acme-*", "https://ana:secret@packages.example/simple"));
+    assert!(rejection.message.contains("password") && !rejection.message.contains("secret"));
     let bound = bind("acme-*", url);
     assert_eq!(bound.feature_level(), PACKAGE_INDEXES_LEVEL);
     world.accept(bound);
@@ -219,9 +232,9 @@ fn packages_are_bound_to_addresses_without_a_password_once_every_coordinator_kno
 }
 
 #[test]
-fn shared_memory_is_asked_for_with_an_image_alone() {
+fn shm_size_requires_image() {
     let mut world = World::new();
-    let asking = |image: Option<&str>| WorkloadSpec {
+    let with_shm = |image: Option<&str>| WorkloadSpec {
         image: image.map(str::to_owned),
         launch: LaunchOptions {
             shm_size_mib: Some(8192),
@@ -230,14 +243,18 @@ fn shared_memory_is_asked_for_with_an_image_alone() {
         precedes_nodes: true,
         ..spec()
     };
-    let refusal = world.refuse(submit(asking(None)));
-    assert_eq!(refusal.kind, RefusalKind::Invalid);
-    assert!(refusal.message.contains("/dev/shm"), "{}", refusal.message);
-    world.accept(submit(asking(Some(IMAGE))));
+    let rejection = world.reject(submit(with_shm(None)));
+    assert_eq!(rejection.kind, RejectionKind::Invalid);
+    assert!(
+        rejection.message.contains("/dev/shm"),
+        "{}",
+        rejection.message
+    );
+    world.accept(submit(with_shm(Some(IMAGE))));
 }
 
 #[test]
-fn an_image_for_all_is_one_that_a_run_could_name_and_waits_for_every_coordinator() {
+fn default_image_is_validated_and_feature_gated() {
     let mut world = World::new();
     let policy = world.state.policy().clone();
     let set = |image: &str| {
@@ -245,8 +262,8 @@ fn an_image_for_all_is_one_that_a_run_could_name_and_waits_for_every_coordinator
             policy: Box::new(with_default(&policy, image)),
         })
     };
-    for wrong in ["", "--privileged", "a b"] {
-        assert_eq!(world.refuse(set(wrong)).kind, RefusalKind::Invalid);
+    for invalid in ["", "--privileged", "a b"] {
+        assert_eq!(world.reject(set(invalid)).kind, RejectionKind::Invalid);
     }
     assert_eq!(set(IMAGE).feature_level(), DEFAULT_IMAGE_LEVEL);
     world.accept(set(IMAGE));

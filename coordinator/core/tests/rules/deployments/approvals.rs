@@ -10,7 +10,7 @@ use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use platform_spec::UserName;
 
-fn consent(world: &World, user: &str, token: &str, agrees: bool) -> Command {
+fn review(world: &World, user: &str, token: &str, agrees: bool) -> Command {
     let approval = release(world, 1).approval.as_ref().unwrap();
     Command::Consent(commands::Consent {
         model: model("churn"),
@@ -24,7 +24,7 @@ fn consent(world: &World, user: &str, token: &str, agrees: bool) -> Command {
 }
 
 #[test]
-fn a_second_person_is_neither_who_asked_nor_anybody_by_a_token_of_theirs() {
+fn requester_cannot_approve_directly_or_through_issued_tokens() {
     let mut world = world();
     token(&mut world, "of-ana", "ana", "root");
     token(&mut world, "of-bob", "bob", "root");
@@ -42,12 +42,12 @@ fn a_second_person_is_neither_who_asked_nor_anybody_by_a_token_of_theirs() {
         hash: minted.id.clone(),
         token: minted,
     }));
-    let thin = || {
-        let mut asked = request(1);
-        asked.overrides.replicas = Some(1);
-        asked
+    let single_replica = || {
+        let mut input = request(1);
+        input.overrides.replicas = Some(1);
+        input
     };
-    world.accept(deploy(thin()));
+    world.accept(deploy(single_replica()));
     assert_eq!(phase(&world, 1), ReleasePhase::AwaitingApproval);
     assert_eq!(release(&world, 1).validation, None, "nothing begins before");
     for (user, by) in [
@@ -57,36 +57,36 @@ fn a_second_person_is_neither_who_asked_nor_anybody_by_a_token_of_theirs() {
         ("bob", "minted"),
         ("bob", "unknown"),
     ] {
-        let refusal = world.refuse(consent(&world, user, by, true));
+        let rejection = world.reject(review(&world, user, by, true));
         assert!(
-            refusal.message.contains("second person"),
-            "{user} {by}: {refusal:?}"
+            rejection.message.contains("second person"),
+            "{user} {by}: {rejection:?}"
         );
     }
-    let agreed = consent(&world, "bob", "of-bob", true);
+    let approve = review(&world, "bob", "of-bob", true);
     // What is agreed to is what was read: asked for anew, it is another thing.
     world.accept(Command::StopServing(commands::StopServing {
         model: model("churn"),
         version: Some(1),
         reason: None,
     }));
-    let mut other = thin();
+    let mut other = single_replica();
     other.overrides.memory_mib = Some(1);
     world.accept(deploy(other));
     assert!(
         world
-            .refuse(agreed)
+            .reject(approve)
             .message
             .contains("not any more what was read")
     );
-    world.accept(consent(&world, "bob", "of-bob", true));
+    world.accept(review(&world, "bob", "of-bob", true));
     assert_eq!(phase(&world, 1), ReleasePhase::Validating);
-    let again = world.refuse(consent(&world, "bob", "of-bob", true));
+    let again = world.reject(review(&world, "bob", "of-bob", true));
     assert!(again.message.contains("awaits nobody's approval"));
 }
 
 #[test]
-fn a_namesake_of_another_tenant_is_a_second_person() {
+fn same_user_name_in_other_tenant_can_approve() {
     let mut world = world();
     token(&mut world, "of-ana", "ana", "root");
     let by = |world: &World, actor: &str, command: Command| Entry {
@@ -95,42 +95,42 @@ fn a_namesake_of_another_tenant_is_a_second_person() {
         idempotency_key: None,
         command,
     };
-    let mut thin = request(1);
-    thin.overrides.replicas = Some(1);
-    world.apply_entry(by(&world, "user:ana@default", deploy(thin)));
-    let agreed = consent(&world, "ana", "of-ana", true);
-    let own = world.apply_entry(by(&world, "user:ana@default", agreed.clone()));
+    let mut single_replica = request(1);
+    single_replica.overrides.replicas = Some(1);
+    world.apply_entry(by(&world, "user:ana@default", deploy(single_replica)));
+    let approve = review(&world, "ana", "of-ana", true);
+    let own = world.apply_entry(by(&world, "user:ana@default", approve.clone()));
     assert!(matches!(own[0], Event::Rejected { .. }), "{own:?}");
-    world.apply_entry(by(&world, "user:ana@board", agreed));
+    world.apply_entry(by(&world, "user:ana@board", approve));
     assert_eq!(phase(&world, 1), ReleasePhase::Validating);
 }
 
 #[test]
-fn an_approval_that_comes_too_late_or_is_denied_serves_nothing() {
+fn expired_or_denied_approval_blocks_release() {
     let mut world = world();
     token(&mut world, "of-bob", "bob", "root");
-    let untried = DeployRequest {
+    let unvalidated = DeployRequest {
         bypass_pipeline: true,
         ..request(1)
     };
-    world.accept(deploy(untried.clone()));
-    let late = consent(&world, "bob", "of-bob", true);
+    world.accept(deploy(unvalidated.clone()));
+    let late = review(&world, "bob", "of-bob", true);
     world.now_us += 25 * 3_600 * 1_000_000;
-    assert!(world.refuse(late).message.contains("in time"));
+    assert!(world.reject(late).message.contains("in time"));
     world.accept(Command::StopServing(commands::StopServing {
         model: model("churn"),
         version: Some(1),
         reason: None,
     }));
-    world.accept(deploy(untried.clone()));
-    world.accept(consent(&world, "bob", "of-bob", false));
+    world.accept(deploy(unvalidated.clone()));
+    world.accept(review(&world, "bob", "of-bob", false));
     assert_eq!(phase(&world, 1), ReleasePhase::Failed);
     assert_eq!(
         release(&world, 1).failure.as_deref(),
         Some("bob did not agree")
     );
-    world.accept(deploy(untried));
-    world.accept(consent(&world, "bob", "of-bob", true));
+    world.accept(deploy(unvalidated));
+    world.accept(review(&world, "bob", "of-bob", true));
     assert_eq!(
         phase(&world, 1),
         ReleasePhase::Starting,
@@ -139,7 +139,7 @@ fn an_approval_that_comes_too_late_or_is_denied_serves_nothing() {
 }
 
 #[test]
-fn what_staging_allows_does_not_slip_into_production() {
+fn promotion_from_staging_reapplies_production_guardrails() {
     let mut world = world();
     token(&mut world, "of-bob", "bob", "root");
     let staged = |version| DeployRequest {
@@ -155,7 +155,7 @@ fn what_staging_allows_does_not_slip_into_production() {
         replicas: 1,
         reason: None,
     }));
-    let_go(&mut world);
+    finish_stopping(&mut world);
     world.accept(deploy(request(1)));
     assert_eq!(release(&world, 1).replicas, 2, "production wants two");
     assert_eq!(

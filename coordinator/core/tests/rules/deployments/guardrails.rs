@@ -6,7 +6,7 @@ use coordinator_core::commands::{self, Command, Entry};
 use coordinator_core::deployments::ReleasePhase;
 use coordinator_core::runs::Run;
 use coordinator_fixtures::World;
-use platform_spec::{MemberPhase, RunId, UserName};
+use platform_spec::{RankPhase, RunId, UserName};
 
 /// What a device may give to a replica of `churn`.
 const GPU_MEMORY_CAP_MIB: u64 = 20_000;
@@ -29,90 +29,95 @@ fn request(version: u64) -> DeployRequest {
 }
 
 /// Fails if anything is tried or served that a guardrail forbids, however it came there.
-fn guardrails_hold(world: &World, way: &str) {
+fn assert_guardrails(world: &World, case: &str) {
     let policy = &world.state.policy().serving;
     let served = |run: &&Run| run.spec.model.as_deref() == Some("churn");
     for run in world.state.runs().values().filter(served) {
-        let members = run.attempts.iter().flat_map(|attempt| &attempt.members);
-        for grant in members.flat_map(|member| &member.devices) {
-            assert!(grant.memory_mib <= GPU_MEMORY_CAP_MIB, "{way}: {grant:?}");
+        let ranks = run.attempts.iter().flat_map(|attempt| &attempt.members);
+        for grant in ranks.flat_map(|rank| &rank.devices) {
+            assert!(grant.memory_mib <= GPU_MEMORY_CAP_MIB, "{case}: {grant:?}");
         }
     }
     for (version, weight_percent) in weights(world) {
         let was_ready = world.state.runs().values().any(|run| {
-            let is_it = run
+            let is_replica = run
                 .spec
                 .serving
                 .as_ref()
                 .is_some_and(|one| one.version == version);
-            let mut members = run.attempts.iter().flat_map(|attempt| &attempt.members);
-            is_it && members.any(|member| member.ready_us.is_some())
+            let mut ranks = run.attempts.iter().flat_map(|attempt| &attempt.members);
+            is_replica && ranks.any(|rank| rank.ready_us.is_some())
         });
-        assert!(was_ready, "{way}: v{version} has {weight_percent} %");
+        assert!(was_ready, "{case}: v{version} has {weight_percent} %");
     }
     let deployments = world.state.deployments().values();
     for release in deployments.flat_map(|deployment| deployment.releases.values()) {
         if release.phase == ReleasePhase::AwaitingApproval {
             let stops = |run: &RunId| world.state.runs()[run].cancelled.is_some();
-            let is_still = release.validation.is_none() && release.runs.iter().all(stops);
-            assert!(is_still, "{way}: nothing begins");
+            let is_inactive = release.validation.is_none() && release.runs.iter().all(stops);
+            assert!(is_inactive, "{case}: nothing begins");
             continue;
         }
-        let (spec, asked) = (&release.spec, &release.spec.request);
-        assert!(spec.replicas <= policy.most_replicas, "{way}: {spec:?}");
-        assert!(asked.tags.contains_key("team"), "{way}: {spec:?}");
-        let is_usual =
+        let (spec, input) = (&release.spec, &release.spec.request);
+        assert!(spec.replicas <= policy.most_replicas, "{case}: {spec:?}");
+        assert!(input.tags.contains_key("team"), "{case}: {spec:?}");
+        let within_defaults =
             spec.replicas <= policy.replicas && spec.threshold.bound >= policy.least_accuracy;
-        assert!(is_usual || asked.reason.is_some(), "{way}: {spec:?}");
-        let is_thin = asked.goal == Goal::Production && spec.replicas < 2 && !asked.is_stateful;
-        let agreed = release
+        assert!(
+            within_defaults || input.reason.is_some(),
+            "{case}: {spec:?}"
+        );
+        let is_single_replica =
+            input.goal == Goal::Production && spec.replicas < 2 && !input.is_stateful;
+        let decision = release
             .approval
             .as_ref()
             .and_then(|approval| approval.consent.as_ref());
-        let is_agreed = agreed.is_some_and(|consent| consent.agrees && consent.by != release.by);
+        let is_approved =
+            decision.is_some_and(|consent| consent.agrees && consent.by != release.by);
         assert!(
-            is_agreed || !(is_thin || asked.bypass_pipeline),
-            "{way}: {spec:?}"
+            is_approved || !(is_single_replica || input.bypass_pipeline),
+            "{case}: {spec:?}"
         );
     }
 }
 
 #[test]
-fn no_way_leads_past_a_guardrail() {
-    type Breach = fn(&mut DeployRequest);
-    let lax = |asked: &mut DeployRequest| {
-        asked.overrides.threshold = Some(Threshold {
+fn guardrails_cannot_be_bypassed() {
+    type Violation = fn(&mut DeployRequest);
+    let lax = |input: &mut DeployRequest| {
+        input.overrides.threshold = Some(Threshold {
             metric: "accuracy".to_owned(),
             at_least: true,
             bound: 0.1,
         });
     };
-    let breaches: [(&str, Breach); 7] = [
-        ("too many replicas", |asked| {
-            asked.overrides.replicas = Some(21);
-            asked.reason = Some(REASON.to_owned());
+    let violations: [(&str, Violation); 7] = [
+        ("too many replicas", |input| {
+            input.overrides.replicas = Some(21);
+            input.reason = Some(REASON.to_owned());
         }),
-        ("no cost tag", |asked| asked.tags.clear()),
-        ("more than usual without a reason", |asked| {
-            asked.overrides.replicas = Some(3)
+        ("no cost tag", |input| input.tags.clear()),
+        ("more than usual without a reason", |input| {
+            input.overrides.replicas = Some(3)
         }),
         ("a lax threshold without a reason", lax),
-        ("one replica in production", |asked| {
-            asked.overrides.replicas = Some(1)
+        ("one replica in production", |input| {
+            input.overrides.replicas = Some(1)
         }),
-        ("more GPU memory than its model may have", |asked| {
-            asked.overrides.gpus = Some(2);
-            asked.reason = Some(REASON.to_owned());
+        ("more GPU memory than its model may have", |input| {
+            input.overrides.gpus = Some(2);
+            input.reason = Some(REASON.to_owned());
         }),
-        ("served untried", |asked| asked.bypass_pipeline = true),
+        ("served untried", |input| input.bypass_pipeline = true),
     ];
-    for (rule, breach) in breaches {
-        let breached = |version| {
-            let mut asked = request(version);
-            breach(&mut asked);
-            deploy(asked)
+    for (rule, violate) in violations {
+        let violating = |version| {
+            let mut input = request(version);
+            violate(&mut input);
+            deploy(input)
         };
-        let tried = |world: &mut World, key: &str, command| {
+        let attempt = |world: &mut World, key: &str, command| {
             let entry = Entry {
                 stamp_us: world.now_us,
                 actor: "user:ana".to_owned(),
@@ -120,18 +125,18 @@ fn no_way_leads_past_a_guardrail() {
                 command,
             };
             world.apply_entry(entry);
-            guardrails_hold(world, &format!("{rule}, {key}"));
+            assert_guardrails(world, &format!("{rule}, {key}"));
         };
         let mut world = world();
         token(&mut world, "of-bob", "bob", "root");
         // Twice at the same moment, and with the key of a request that was in order.
-        tried(&mut world, "first of two", breached(1));
-        tried(&mut world, "second of two", breached(1));
-        tried(&mut world, "in order", deploy(request(2)));
-        tried(&mut world, "in order", breached(3));
-        let known = &world.state.deployments()[&model("churn")];
+        attempt(&mut world, "first of two", violating(1));
+        attempt(&mut world, "second of two", violating(1));
+        attempt(&mut world, "in order", deploy(request(2)));
+        attempt(&mut world, "in order", violating(3));
+        let deployment = &world.state.deployments()[&model("churn")];
         assert!(
-            !known.releases.contains_key(&3),
+            !deployment.releases.contains_key(&3),
             "{rule}: a replay does nothing new"
         );
         // In place of what is staged.
@@ -139,16 +144,16 @@ fn no_way_leads_past_a_guardrail() {
             goal: Goal::Staging,
             ..request(4)
         };
-        tried(&mut world, "staged", deploy(staged));
+        attempt(&mut world, "staged", deploy(staged));
         validate(&mut world, 4, 0);
         start_replicas(&mut world);
-        tried(&mut world, "from staging", breached(4));
+        attempt(&mut world, "from staging", violating(4));
         // In place of what a second person has agreed to, before and after they did.
-        let mut thin = request(5);
-        thin.overrides.replicas = Some(1);
-        tried(&mut world, "to be agreed to", deploy(thin));
+        let mut single_replica = request(5);
+        single_replica.overrides.replicas = Some(1);
+        attempt(&mut world, "to be agreed to", deploy(single_replica));
         let approval = release(&world, 5).approval.clone().unwrap();
-        let agreed = || {
+        let decision = || {
             Command::Consent(commands::Consent {
                 model: model("churn"),
                 version: 5,
@@ -159,25 +164,25 @@ fn no_way_leads_past_a_guardrail() {
                 token: "of-bob".to_owned(),
             })
         };
-        tried(&mut world, "edited before", breached(5));
-        tried(&mut world, "agreed", agreed());
-        tried(&mut world, "edited after", breached(5));
-        tried(&mut world, "agreed again", agreed());
+        attempt(&mut world, "edited before", violating(5));
+        attempt(&mut world, "agreed", decision());
+        attempt(&mut world, "edited after", violating(5));
+        attempt(&mut world, "agreed again", decision());
     }
 }
 
 #[test]
-fn nobody_is_sent_to_a_replica_before_it_is_ready_whoever_agrees_and_however_often_they_ask() {
+fn never_routes_traffic_to_unready_replicas() {
     let mut world = world();
     token(&mut world, "of-bob", "bob", "root");
-    let untried = DeployRequest {
+    let unvalidated = DeployRequest {
         bypass_pipeline: true,
         reason: Some(REASON.to_owned()),
         ..request(2)
     };
     world.accept(deploy(request(1)));
     validate(&mut world, 1, 0);
-    world.accept(deploy(untried.clone()));
+    world.accept(deploy(unvalidated.clone()));
     let digest = release(&world, 2).approval.clone().unwrap().digest;
     world.accept(Command::Consent(commands::Consent {
         model: model("churn"),
@@ -192,7 +197,7 @@ fn nobody_is_sent_to_a_replica_before_it_is_ready_whoever_agrees_and_however_oft
     assert_eq!(runs.len(), 4);
     // They run, and none of them ever says that it is ready.
     for run in &runs {
-        world.report(*run, 0, MemberPhase::Running);
+        world.report(*run, 0, RankPhase::Running);
     }
     for version in [1, 2] {
         let (model, replicas) = (model("churn"), 3);
@@ -220,11 +225,11 @@ fn nobody_is_sent_to_a_replica_before_it_is_ready_whoever_agrees_and_however_oft
         });
         let again = match version {
             1 => request(1),
-            _ => untried.clone(),
+            _ => unvalidated.clone(),
         };
         for command in [judged, scaled, shadowed, rolled_back, deploy(again)] {
             world.apply(command);
-            guardrails_hold(&world, "before it is ready");
+            assert_guardrails(&world, "before it is ready");
             assert_eq!(weights(&world), []);
         }
     }

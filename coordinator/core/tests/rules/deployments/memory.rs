@@ -8,7 +8,7 @@ use coordinator_core::deployments::ReleasePhase;
 use coordinator_fixtures::*;
 
 #[test]
-fn replicas_reserve_what_the_model_was_tried_with_and_a_margin() {
+fn replicas_reserve_measured_memory_plus_margin() {
     for (framework, measured_mib, expected) in [
         ("sklearn", 128, Some(512)),
         ("sklearn", 1_000, Some(1_500)),
@@ -29,24 +29,28 @@ fn replicas_reserve_what_the_model_was_tried_with_and_a_margin() {
             ReleasePhase::Validating,
             "nobody said yet"
         );
-        let (name, version, _) = world.state.unmeasured().next().expect("it waits");
-        let told = |memory_mib| {
+        let (name, version, _) = world
+            .state
+            .releases_awaiting_measurement()
+            .next()
+            .expect("it waits");
+        let report = |memory_mib| {
             Command::NoteMemory(commands::NoteMemory {
                 model: name.clone(),
                 version,
                 memory_mib,
             })
         };
-        let (said, later) = (told(measured_mib), told(9));
-        world.accept(said);
+        let (first, later) = (report(measured_mib), report(9));
+        world.accept(first);
         world.accept(later);
         assert_eq!(phase(&world, 1), ReleasePhase::Starting);
-        assert_eq!(world.state.unmeasured().count(), 0);
-        let usual = release(&world, 1).spec.memory_mib;
+        assert_eq!(world.state.releases_awaiting_measurement().count(), 0);
+        let default_mib = release(&world, 1).spec.memory_mib;
         for run in &release(&world, 1).runs {
             assert_eq!(
                 world.run(*run).spec.memory_mib,
-                expected.or(usual),
+                expected.or(default_mib),
                 "{framework}"
             );
         }

@@ -1,8 +1,8 @@
 //! Deployments: how a release goes on by what its runs do, and which guardrails it cannot pass.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_admission::releases::{
-    DeployRequest, GOOD_REASON, Goal, Score, ServingOverrides, Threshold,
+    DeployRequest, EXAMPLE_REASON, Goal, Score, ServingOverrides, Threshold,
 };
 use coordinator_core::access::Token;
 use coordinator_core::commands::{self, Command, Entry};
@@ -10,7 +10,7 @@ use coordinator_core::deployments::{Release, ReleasePhase};
 use coordinator_core::runs::EndKind;
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{MemberPhase, ModelName, Policy, Role, RunId, TenantName, UserName};
+use platform_spec::{ModelName, Policy, RankPhase, Role, RunId, TenantName, UserName};
 use std::collections::BTreeMap;
 
 pub const REASON: &str = "customers wait for this one, and the old one is wrong";
@@ -60,8 +60,8 @@ pub(crate) fn phase(world: &World, version: u64) -> ReleasePhase {
 }
 
 pub fn weights(world: &World) -> Vec<(u64, u32)> {
-    let known = world.state.deployments().values();
-    known
+    let deployments = world.state.deployments().values();
+    deployments
         .flat_map(|one| {
             one.releases
                 .keys()
@@ -74,7 +74,7 @@ pub fn weights(world: &World) -> Vec<(u64, u32)> {
 /// Lets every replica that waits start and become ready.
 pub fn start_replicas(world: &mut World) {
     for run in world.plan_and_place() {
-        let (node, mut report) = world.report_of(run, 0, MemberPhase::Running);
+        let (node, mut report) = world.build_report(run, 0, RankPhase::Running);
         report.endpoint = Some(format!("unix:/{run}"));
         world.send(node, report);
     }
@@ -84,12 +84,12 @@ pub fn start_replicas(world: &mut World) {
 pub fn validate(world: &mut World, version: u64, code: i32) {
     let run = release(world, version).validation.expect("it is tried");
     world.plan_and_place();
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     world.end(run, 0, EndKind::Exited { code });
 }
 
 /// Replicas that were told to stop have stopped.
-pub(crate) fn let_go(world: &mut World) {
+pub(crate) fn finish_stopping(world: &mut World) {
     let stopping: Vec<RunId> = world.state.stopping_runs().map(|run| run.id).collect();
     for run in stopping {
         world.end(run, 0, EndKind::Stopped);
@@ -101,13 +101,13 @@ pub(crate) fn world() -> World {
 }
 
 /// A version in production with both of its replicas.
-fn in_production(world: &mut World, version: u64) {
+fn roll_out(world: &mut World, version: u64) {
     world.accept(deploy(request(version)));
     validate(world, version, 0);
     start_replicas(world);
 }
 
-fn judge(version: u64, canary_percent: u32, is_good: bool) -> Command {
+fn canary_verdict(version: u64, canary_percent: u32, is_good: bool) -> Command {
     Command::JudgeCanary(commands::JudgeCanary {
         model: model("churn"),
         version,
@@ -118,7 +118,7 @@ fn judge(version: u64, canary_percent: u32, is_good: bool) -> Command {
 }
 
 #[test]
-fn a_first_version_is_tried_staged_and_then_has_all_requests() {
+fn first_version_is_validated_staged_then_gets_all_traffic() {
     let mut world = world();
     world.accept(deploy(request(1)));
     assert_eq!(phase(&world, 1), ReleasePhase::Validating);
@@ -146,19 +146,19 @@ fn a_first_version_is_tried_staged_and_then_has_all_requests() {
             ReleasePhase::Serving
         ]
     );
-    let told = world
+    let entries = world
         .audit()
         .into_iter()
         .filter(|entry| entry.action == "release.step");
     assert_eq!(
-        told.count(),
+        entries.count(),
         3,
         "the audit tells of each step that nobody asked for"
     );
 }
 
 #[test]
-fn staging_is_where_a_release_stays_until_somebody_asks_for_production() {
+fn release_stays_staged_until_promoted() {
     let mut world = world();
     world.accept(deploy(DeployRequest {
         goal: Goal::Staging,
@@ -177,34 +177,34 @@ fn staging_is_where_a_release_stays_until_somebody_asks_for_production() {
 }
 
 #[test]
-fn a_second_version_gets_its_requests_step_by_step_and_the_first_leaves_at_the_end() {
+fn canary_shifts_traffic_gradually_and_retires_old_version() {
     let mut world = world();
-    in_production(&mut world, 1);
-    in_production(&mut world, 2);
+    roll_out(&mut world, 1);
+    roll_out(&mut world, 2);
     assert_eq!(phase(&world, 2), ReleasePhase::Promoting);
     assert_eq!(weights(&world), [(1, 90), (2, 10)]);
-    world.accept(judge(2, 50, true));
+    world.accept(canary_verdict(2, 50, true));
     assert_eq!(
         weights(&world),
         [(1, 90), (2, 10)],
         "a word on another part is stale"
     );
-    world.accept(judge(2, 10, true));
+    world.accept(canary_verdict(2, 10, true));
     assert_eq!(weights(&world), [(1, 50), (2, 50)]);
-    world.accept(judge(2, 50, true));
+    world.accept(canary_verdict(2, 50, true));
     assert_eq!(weights(&world), [(2, 100)]);
     assert_eq!(phase(&world, 1), ReleasePhase::Retiring);
-    let_go(&mut world);
+    finish_stopping(&mut world);
     assert_eq!(phase(&world, 1), ReleasePhase::Retired);
     assert_eq!(world.state.deployments()[&model("churn")].previous, Some(1));
 }
 
 #[test]
-fn a_version_that_does_worse_is_given_up_and_the_old_one_has_all_requests_again() {
+fn failed_canary_returns_traffic_to_old_version() {
     let mut world = world();
-    in_production(&mut world, 1);
-    in_production(&mut world, 2);
-    world.accept(judge(2, 10, false));
+    roll_out(&mut world, 1);
+    roll_out(&mut world, 2);
+    world.accept(canary_verdict(2, 10, false));
     assert_eq!(phase(&world, 2), ReleasePhase::Failed);
     let failure = release(&world, 2).failure.clone().unwrap();
     assert_eq!(failure, "with 10 % of the requests it was slow");
@@ -212,15 +212,15 @@ fn a_version_that_does_worse_is_given_up_and_the_old_one_has_all_requests_again(
         (phase(&world, 1), weights(&world)),
         (ReleasePhase::Serving, vec![(1, 100)])
     );
-    let_go(&mut world);
+    finish_stopping(&mut world);
     assert!(release(&world, 2).runs.is_empty());
 }
 
 #[test]
-fn a_paused_release_stays_with_what_it_has() {
+fn paused_release_keeps_its_traffic_share() {
     let mut world = world();
-    in_production(&mut world, 1);
-    in_production(&mut world, 2);
+    roll_out(&mut world, 1);
+    roll_out(&mut world, 2);
     let pause = |is_paused| {
         Command::Pause(commands::Pause {
             model: model("churn"),
@@ -229,15 +229,15 @@ fn a_paused_release_stays_with_what_it_has() {
         })
     };
     world.accept(pause(true));
-    world.accept(judge(2, 10, true));
+    world.accept(canary_verdict(2, 10, true));
     assert_eq!(weights(&world), [(1, 90), (2, 10)]);
     world.accept(pause(false));
-    world.accept(judge(2, 10, true));
+    world.accept(canary_verdict(2, 10, true));
     assert_eq!(weights(&world), [(1, 50), (2, 50)]);
 }
 
 #[test]
-fn a_rollback_brings_the_version_before_back_at_once_when_it_is_ready() {
+fn rollback_switches_traffic_once_previous_version_is_ready() {
     let mut world = world();
     let roll_back = || {
         Command::RollBack(commands::RollBack {
@@ -245,12 +245,12 @@ fn a_rollback_brings_the_version_before_back_at_once_when_it_is_ready() {
             reason: REASON.to_owned(),
         })
     };
-    in_production(&mut world, 1);
-    assert_eq!(world.refuse(roll_back()).kind, RefusalKind::Conflict);
-    in_production(&mut world, 2);
-    world.accept(judge(2, 10, true));
-    world.accept(judge(2, 50, true));
-    let_go(&mut world);
+    roll_out(&mut world, 1);
+    assert_eq!(world.reject(roll_back()).kind, RejectionKind::Conflict);
+    roll_out(&mut world, 2);
+    world.accept(canary_verdict(2, 10, true));
+    world.accept(canary_verdict(2, 50, true));
+    finish_stopping(&mut world);
     world.accept(roll_back());
     assert_eq!(weights(&world), [(2, 100)], "until the old one is there");
     start_replicas(&mut world);
@@ -259,7 +259,7 @@ fn a_rollback_brings_the_version_before_back_at_once_when_it_is_ready() {
 }
 
 #[test]
-fn a_model_that_fails_its_validation_is_never_served() {
+fn model_that_fails_validation_is_never_served() {
     let mut world = world();
     world.accept(deploy(request(1)));
     validate(&mut world, 1, 1);
@@ -279,9 +279,9 @@ fn a_model_that_fails_its_validation_is_never_served() {
 }
 
 #[test]
-fn a_replica_that_dies_is_replaced_and_a_model_that_never_becomes_ready_is_given_up() {
+fn replaces_dead_replica_and_fails_crash_looping_release() {
     let mut world = world();
-    in_production(&mut world, 1);
+    roll_out(&mut world, 1);
     let dead = *release(&world, 1).runs.first().unwrap();
     world.end(dead, 0, EndKind::Signaled { signal: 11 });
     assert_eq!(release(&world, 1).runs.len(), 2);
@@ -294,9 +294,9 @@ fn a_replica_that_dies_is_replaced_and_a_model_that_never_becomes_ready_is_given
     for _ in 0..3 {
         assert_eq!(phase(&world, 2), ReleasePhase::Starting);
         let run = *release(&world, 2).runs.last().unwrap();
-        world.wait_out(run);
+        world.skip_backoff(run);
         world.plan_and_place();
-        world.report(run, 0, MemberPhase::Running);
+        world.report(run, 0, RankPhase::Running);
         world.end(run, 0, EndKind::Exited { code: 3 });
     }
     assert_eq!(phase(&world, 2), ReleasePhase::Failed);
@@ -311,10 +311,10 @@ fn a_replica_that_dies_is_replaced_and_a_model_that_never_becomes_ready_is_given
 }
 
 #[test]
-fn replicas_leave_a_drained_node_only_when_others_serve() {
+fn drain_stops_replicas_only_after_replacements_are_ready() {
     let mut world = world();
-    in_production(&mut world, 1);
-    let on = |world: &World, node: &str| -> Vec<RunId> {
+    roll_out(&mut world, 1);
+    let runs_on = |world: &World, node: &str| -> Vec<RunId> {
         let runs = release(world, 1).runs.iter().copied();
         runs.filter(|run| {
             let attempt = world.run(*run).last_attempt();
@@ -327,7 +327,7 @@ fn replicas_leave_a_drained_node_only_when_others_serve() {
         .members[0]
         .node
         .clone();
-    let leaving = on(&world, node.as_str());
+    let leaving = runs_on(&world, node.as_str());
     world.accept(Command::Drain(commands::Drain {
         node: node.clone(),
         reason: "a fan".to_owned(),
@@ -341,8 +341,8 @@ fn replicas_leave_a_drained_node_only_when_others_serve() {
     );
     start_replicas(&mut world);
     assert_eq!(world.state.stopping_runs().count(), leaving.len());
-    let_go(&mut world);
-    assert_eq!(on(&world, node.as_str()), []);
+    finish_stopping(&mut world);
+    assert_eq!(runs_on(&world, node.as_str()), []);
     assert_eq!(
         (release(&world, 1).runs.len(), weights(&world)),
         (2, vec![(1, 100)])
@@ -350,9 +350,9 @@ fn replicas_leave_a_drained_node_only_when_others_serve() {
 }
 
 #[test]
-fn a_release_is_scaled_within_what_the_policy_allows() {
+fn scaling_respects_policy_limits() {
     let mut world = world();
-    in_production(&mut world, 1);
+    roll_out(&mut world, 1);
     let scale = |replicas, reason: Option<&str>| {
         Command::Scale(commands::Scale {
             model: model("churn"),
@@ -363,19 +363,19 @@ fn a_release_is_scaled_within_what_the_policy_allows() {
     };
     assert!(
         world
-            .refuse(scale(21, Some(REASON)))
+            .reject(scale(21, Some(REASON)))
             .message
             .contains("no release may have more than 20")
     );
     assert!(
         world
-            .refuse(scale(4, None))
+            .reject(scale(4, None))
             .message
             .contains("wants a reason")
     );
     assert!(
         world
-            .refuse(scale(1, Some(REASON)))
+            .reject(scale(1, Some(REASON)))
             .message
             .contains("second person")
     );
@@ -383,14 +383,14 @@ fn a_release_is_scaled_within_what_the_policy_allows() {
     start_replicas(&mut world);
     assert_eq!(release(&world, 1).runs.len(), 4);
     world.accept(scale(2, None));
-    let_go(&mut world);
+    finish_stopping(&mut world);
     assert_eq!(release(&world, 1).runs.len(), 2);
 }
 
 #[test]
-fn a_release_grows_with_its_requests_and_never_below_what_was_asked_for() {
+fn autoscaling_stays_between_requested_and_max_replicas() {
     let mut world = world();
-    in_production(&mut world, 1);
+    roll_out(&mut world, 1);
     let autoscale = |version, replicas| {
         Command::Autoscale(commands::Autoscale {
             model: model("churn"),
@@ -398,10 +398,10 @@ fn a_release_grows_with_its_requests_and_never_below_what_was_asked_for() {
             replicas,
         })
     };
-    for (asked, there) in [(5, 5), (99, 20), (0, 2), (1, 2)] {
-        world.accept(autoscale(1, asked));
-        assert_eq!(release(&world, 1).replicas, there, "{asked}");
-        let_go(&mut world);
+    for (input, expected) in [(5, 5), (99, 20), (0, 2), (1, 2)] {
+        world.accept(autoscale(1, input));
+        assert_eq!(release(&world, 1).replicas, expected, "{input}");
+        finish_stopping(&mut world);
     }
     world.accept(deploy(DeployRequest {
         goal: Goal::Staging,
@@ -410,7 +410,7 @@ fn a_release_grows_with_its_requests_and_never_below_what_was_asked_for() {
     validate(&mut world, 2, 0);
     start_replicas(&mut world);
     world.accept(autoscale(2, 0));
-    let_go(&mut world);
+    finish_stopping(&mut world);
     assert_eq!(release(&world, 2).runs.len(), 0, "a staged one may sleep");
     world.accept(deploy(request(2)));
     start_replicas(&mut world);
@@ -419,34 +419,36 @@ fn a_release_grows_with_its_requests_and_never_below_what_was_asked_for() {
 }
 
 #[test]
-fn what_a_model_is_asked_moves_away_from_its_training_once_and_the_audit_says_when() {
+fn drift_is_recorded_once_and_audited() {
     let mut world = world();
-    in_production(&mut world, 1);
-    let moved = |columns: &[&str]| {
+    roll_out(&mut world, 1);
+    let drift = |columns: &[&str]| {
         Command::NoteDrift(commands::NoteDrift {
             model: model("churn"),
             version: 1,
             columns: columns.iter().map(|&column| column.to_owned()).collect(),
         })
     };
-    assert_ne!(world.accept(moved(&["income"])), []);
-    assert_eq!(world.accept(moved(&["income"])), [], "that is known");
+    assert_ne!(world.accept(drift(&["income"])), []);
+    assert_eq!(world.accept(drift(&["income"])), [], "that is known");
     assert!(release(&world, 1).drifted.contains("income"));
-    assert_ne!(world.accept(moved(&[])), []);
+    assert_ne!(world.accept(drift(&[])), []);
     assert!(release(&world, 1).drifted.is_empty());
     let audit = world.audit();
-    let told = audit.iter().filter(|one| one.action == "deployment.drift");
-    let told: Vec<&str> = told.map(|one| one.detail.as_str()).collect();
+    let entries = audit.iter().filter(|one| one.action == "deployment.drift");
+    let entries: Vec<&str> = entries.map(|one| one.detail.as_str()).collect();
     assert!(
-        told.first().is_some_and(|detail| detail.contains("income")),
-        "{told:?}"
+        entries
+            .first()
+            .is_some_and(|detail| detail.contains("income")),
+        "{entries:?}"
     );
 }
 
 #[test]
-fn only_what_stays_in_staging_sees_copies_of_requests() {
+fn only_staged_releases_receive_shadow_traffic() {
     let mut world = world();
-    in_production(&mut world, 1);
+    roll_out(&mut world, 1);
     let shadow = |version, percent| {
         Command::Shadow(commands::Shadow {
             model: model("churn"),
@@ -454,15 +456,15 @@ fn only_what_stays_in_staging_sees_copies_of_requests() {
             percent,
         })
     };
-    let refusal = world.refuse(shadow(1, 100));
-    assert!(refusal.message.contains("it is serving"), "{refusal:?}");
+    let rejection = world.reject(shadow(1, 100));
+    assert!(rejection.message.contains("it is serving"), "{rejection:?}");
     world.accept(deploy(DeployRequest {
         goal: Goal::Staging,
         ..request(2)
     }));
     validate(&mut world, 2, 0);
     start_replicas(&mut world);
-    assert_eq!(world.refuse(shadow(2, 101)).kind, RefusalKind::Invalid);
+    assert_eq!(world.reject(shadow(2, 101)).kind, RejectionKind::Invalid);
     world.accept(shadow(2, 20));
     assert_eq!(release(&world, 2).shadow_percent, 20);
     world.accept(deploy(request(2)));
@@ -470,19 +472,19 @@ fn only_what_stays_in_staging_sees_copies_of_requests() {
 }
 
 #[test]
-fn each_guardrail_refuses_with_what_is_allowed() {
+fn each_guardrail_rejects_with_explanation() {
     let mut world = world();
     let overrides = |change: fn(&mut ServingOverrides)| {
-        let mut asked = request(1);
-        change(&mut asked.overrides);
-        asked
+        let mut input = request(1);
+        change(&mut input.overrides);
+        input
     };
-    let with_reason = |asked: DeployRequest, reason: &str| DeployRequest {
+    let with_reason = |input: DeployRequest, reason: &str| DeployRequest {
         reason: Some(reason.to_owned()),
-        ..asked
+        ..input
     };
-    let many = |asked: &mut ServingOverrides| asked.replicas = Some(21);
-    let more = |asked: &mut ServingOverrides| asked.replicas = Some(3);
+    let many = |input: &mut ServingOverrides| input.replicas = Some(21);
+    let more = |input: &mut ServingOverrides| input.replicas = Some(3);
     let cases = [
         (
             "no reason passes the hard cap",
@@ -501,18 +503,18 @@ fn each_guardrail_refuses_with_what_is_allowed() {
         ),
         (
             "the example is nobody's reason",
-            with_reason(overrides(more), GOOD_REASON),
+            with_reason(overrides(more), EXAMPLE_REASON),
             "the example's",
         ),
         (
             "no replica",
-            overrides(|asked| asked.replicas = Some(0)),
+            overrides(|input| input.replicas = Some(0)),
             "serve nothing",
         ),
         (
             "a laxer threshold",
-            overrides(|asked| {
-                asked.threshold = Some(Threshold {
+            overrides(|input| {
+                input.threshold = Some(Threshold {
                     metric: "accuracy".to_owned(),
                     at_least: true,
                     bound: 0.1,
@@ -573,9 +575,12 @@ fn each_guardrail_refuses_with_what_is_allowed() {
             "required cost tag missing: team",
         ),
     ];
-    for (story, asked, words) in cases {
-        let refusal = world.refuse(deploy(asked));
-        assert!(refusal.message.contains(words), "{story}: {refusal:?}");
+    for (case, input, fragment) in cases {
+        let rejection = world.reject(deploy(input));
+        assert!(
+            rejection.message.contains(fragment),
+            "{case}: {rejection:?}"
+        );
     }
     // The cap on GPU memory binds replicas as it binds every run of the model.
     let mut gpus = World::with_nodes(&[("node-1", "8xA100-80G")]);
@@ -592,22 +597,22 @@ fn each_guardrail_refuses_with_what_is_allowed() {
 }
 
 #[test]
-fn the_same_reason_is_not_given_twice() {
+fn rejects_reused_override_reason() {
     let mut world = world();
-    let mut asked = request(1);
-    asked.overrides.replicas = Some(3);
-    asked.reason = Some(REASON.to_owned());
-    world.accept(deploy(asked.clone()));
-    asked.version = 2;
-    let refusal = world.refuse(deploy(asked));
+    let mut input = request(1);
+    input.overrides.replicas = Some(3);
+    input.reason = Some(REASON.to_owned());
+    world.accept(deploy(input.clone()));
+    input.version = 2;
+    let rejection = world.reject(deploy(input));
     assert!(
-        refusal.message.contains("the very same reason"),
-        "{refusal:?}"
+        rejection.message.contains("the very same reason"),
+        "{rejection:?}"
     );
 }
 
 /// A token of `user`, made by `maker`.
-pub fn token(world: &mut World, id: &str, user: &str, maker: &str) {
+pub fn token(world: &mut World, id: &str, user: &str, creator: &str) {
     world.accept(Command::CreateToken(commands::CreateToken {
         hash: id.to_owned(),
         token: Token {
@@ -618,24 +623,24 @@ pub fn token(world: &mut World, id: &str, user: &str, maker: &str) {
             created_us: 0,
             expires_us: None,
             revoked: false,
-            created_by: Some(format!("user:{maker}")),
+            created_by: Some(format!("user:{creator}")),
             grantor: None,
         },
     }));
 }
 
 #[test]
-fn what_is_deployed_is_not_deployed_twice_and_not_by_another_tenant() {
+fn rejects_duplicate_or_cross_tenant_deployment() {
     let mut world = world();
     world.tenant("vision");
-    in_production(&mut world, 1);
+    roll_out(&mut world, 1);
     assert!(
         world
-            .refuse(deploy(request(1)))
+            .reject(deploy(request(1)))
             .message
             .contains("deployed already")
     );
-    let theirs = Command::Deploy(commands::Deploy {
+    let foreign = Command::Deploy(commands::Deploy {
         request: Box::new(request(2)),
         tenant: tenant_name("vision"),
         user: UserName::new("eve").unwrap(),
@@ -643,14 +648,14 @@ fn what_is_deployed_is_not_deployed_twice_and_not_by_another_tenant() {
     });
     assert!(
         world
-            .refuse(theirs)
+            .reject(foreign)
             .message
             .contains("served by tenant default")
     );
 }
 
 #[test]
-fn a_request_that_is_repeated_with_its_key_deploys_once() {
+fn deploy_is_idempotent_with_same_key() {
     let mut world = world();
     let entry = Entry {
         stamp_us: world.now_us,
@@ -670,13 +675,13 @@ fn image(framework: &str, name: &str) -> impl FnOnce(&mut Policy) {
 }
 
 #[test]
-fn a_framework_with_an_image_is_tried_and_served_in_containers_of_it() {
+fn validates_and_serves_with_framework_image() {
     let mut world = world();
     world.set_policy(image("default", "python:3.13"));
-    let refusal = world.refuse(deploy(request(1)));
+    let rejection = world.reject(deploy(request(1)));
     assert!(
-        refusal.message.contains("docker"),
-        "no node runs containers: {refusal:?}"
+        rejection.message.contains("docker"),
+        "no node runs containers: {rejection:?}"
     );
 
     let mut world = World::new();
@@ -698,13 +703,13 @@ fn a_framework_with_an_image_is_tried_and_served_in_containers_of_it() {
     world.accept(deploy(staged));
     validate(&mut world, 1, 0);
     start_replicas(&mut world);
-    let theirs = Some("python:3.12".to_owned());
-    assert_eq!(images(&world), vec![theirs.clone(); 3]);
+    let expected = Some("python:3.12".to_owned());
+    assert_eq!(images(&world), vec![expected.clone(); 3]);
 
     // What was tried comes into production, and not what the policy says by then.
     world.set_policy(image("sklearn", "python:3.14"));
     world.accept(deploy(request(1)));
-    assert_eq!(release(&world, 1).spec.image, theirs);
+    assert_eq!(release(&world, 1).spec.image, expected);
     world.accept(deploy(DeployRequest {
         framework: "xgboost".to_owned(),
         ..request(2)
@@ -716,8 +721,8 @@ fn a_framework_with_an_image_is_tried_and_served_in_containers_of_it() {
 }
 
 #[test]
-fn an_image_is_for_a_framework_that_there_is() {
-    for (framework, name, words) in [
+fn rejects_invalid_framework_image_settings() {
+    for (framework, name, fragment) in [
         ("skleran", "python:3.12", "sklearn"),
         ("sklearn", "", "@sha256"),
         ("sklearn", "python 3", "@sha256"),
@@ -725,12 +730,12 @@ fn an_image_is_for_a_framework_that_there_is() {
         let mut world = world();
         let mut policy = world.state.policy().clone();
         image(framework, name)(&mut policy);
-        let refusal = world.refuse(Command::SetPolicy(commands::SetPolicy {
+        let rejection = world.reject(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }));
-        assert_eq!(refusal.kind, RefusalKind::Invalid);
+        assert_eq!(rejection.kind, RejectionKind::Invalid);
         assert!(
-            refusal.allowed.unwrap().contains(words),
+            rejection.allowed.unwrap().contains(fragment),
             "{framework}={name}"
         );
     }

@@ -40,7 +40,7 @@ fn scale(world: &mut World, replicas: u32) {
 fn nodes(world: &World) -> Vec<&str> {
     let runs = release(world, 1).runs.iter();
     let mut nodes: Vec<&str> = runs
-        .filter(|run| world.state.is_ready(**run))
+        .filter(|run| world.state.is_replica_ready(**run))
         .map(|run| world.attempt(*run).members[0].node.as_str())
         .collect();
     nodes.sort_unstable();
@@ -48,7 +48,7 @@ fn nodes(world: &World) -> Vec<&str> {
 }
 
 #[test]
-fn replicas_take_every_rack_and_then_every_node_before_they_share_one() {
+fn replicas_spread_across_racks_then_nodes() {
     let mut world = serving_on(&["a1", "a2", "b1"], INTEGRITY_LEVEL);
     assert_eq!(nodes(&world), ["a1", "b1"]);
     scale(&mut world, 3);
@@ -58,7 +58,7 @@ fn replicas_take_every_rack_and_then_every_node_before_they_share_one() {
 }
 
 #[test]
-fn a_replacement_avoids_the_node_of_the_surviving_replica() {
+fn replacement_avoids_node_of_surviving_replica() {
     let mut world = serving_on(&["a1"], INTEGRITY_LEVEL);
     assert_eq!(nodes(&world), ["a1", "a1"]);
     join(&mut world, "a2");
@@ -70,7 +70,7 @@ fn a_replacement_avoids_the_node_of_the_surviving_replica() {
 }
 
 #[test]
-fn scaling_down_keeps_replicas_apart_once_the_rule_is_adopted() {
+fn scale_down_preserves_spread_after_feature_upgrade() {
     for (level, expected) in [
         (INTEGRITY_LEVEL, ["a1", "b1"]),
         (INTEGRITY_LEVEL - 1, ["a1", "a1"]),

@@ -1,6 +1,6 @@
 //! A node's name belongs to one agent.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::cluster::{JoinToken, Joiner};
 use coordinator_core::commands;
 use coordinator_core::commands::Command;
@@ -37,8 +37,8 @@ fn bound(credential: &str, key: &str) -> World {
 }
 
 #[test]
-fn the_same_agent_is_let_in_again_and_no_other() {
-    for (first, again, is_let_in) in [
+fn only_bound_agent_can_reconnect() {
+    for (first, again, is_accepted) in [
         (("token-1", "a"), ("token-1", "a"), true),
         (("token-1", "a"), ("token-2", "a"), true),
         (("token-1", "a"), ("token-1", "b"), false),
@@ -50,42 +50,47 @@ fn the_same_agent_is_let_in_again_and_no_other() {
         (("token-1", "a"), ("token-2", ""), false),
     ] {
         let mut world = bound(first.0, first.1);
-        let told = format!("{first:?}, then {again:?}");
-        if is_let_in {
+        let case = format!("{first:?}, then {again:?}");
+        if is_accepted {
             world.accept(bind(again.0, again.1));
-            let known = agent(again.0, again.1);
-            let checked = world.state.check_agent(&node_name("node-1"), &known);
-            assert_eq!(checked, Ok(false), "{told}");
+            let identity = agent(again.0, again.1);
+            let checked = world.state.check_agent(&node_name("node-1"), &identity);
+            assert_eq!(checked, Ok(false), "{case}");
         } else {
-            let refusal = world.refuse(bind(again.0, again.1));
-            assert_eq!(refusal.kind, RefusalKind::Refused, "{told}");
-            assert!(refusal.hint.expect("what to do").contains("give-up node-1"));
+            let rejection = world.reject(bind(again.0, again.1));
+            assert_eq!(rejection.kind, RejectionKind::Refused, "{case}");
+            assert!(
+                rejection
+                    .hint
+                    .expect("what to do")
+                    .contains("give-up node-1")
+            );
         }
     }
 }
 
 #[test]
-fn an_agent_of_an_earlier_version_does_not_take_the_key_from_the_name() {
+fn legacy_agent_does_not_clear_bound_key() {
     let mut world = bound("token-1", "a");
     world.accept(bind("token-1", ""));
-    world.refuse(bind("token-1", "b"));
+    world.reject(bind("token-1", "b"));
 }
 
 #[test]
-fn a_node_that_was_given_up_is_the_next_agent_s_and_no_third_one_s() {
+fn abandoned_node_binds_to_next_agent_only() {
     let mut world = bound("token-1", "a");
     world.accept(Command::LoseNode(commands::LoseNode {
         node: node_name("node-1"),
         silent_since_us: None,
     }));
-    world.refuse(bind("token-2", "b"));
+    world.reject(bind("token-2", "b"));
     world.accept(give_up());
     world.accept(bind("token-2", "b"));
-    world.refuse(bind("token-1", "a"));
+    world.reject(bind("token-1", "a"));
 }
 
 #[test]
-fn an_agent_that_comes_back_before_another_took_its_place_keeps_its_name() {
+fn returning_agent_reclaims_abandoned_node() {
     let mut world = bound("token-1", "a");
     world.accept(Command::LoseNode(commands::LoseNode {
         node: node_name("node-1"),
@@ -93,11 +98,11 @@ fn an_agent_that_comes_back_before_another_took_its_place_keeps_its_name() {
     }));
     world.accept(give_up());
     world.accept(bind("token-1", "a"));
-    world.refuse(bind("token-2", "b"));
+    world.reject(bind("token-2", "b"));
 }
 
 #[test]
-fn who_joins_in_another_s_place_waits_until_nothing_can_run_there() {
+fn replacement_agent_waits_until_old_runs_are_fenced() {
     let mut world = bound("credential-1", "a");
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
@@ -117,8 +122,8 @@ fn who_joins_in_another_s_place_waits_until_nothing_can_run_there() {
         address: None,
         feature_level: 1,
     }));
-    let refusal = world.refuse(bind("credential-2", "b"));
-    assert_eq!(refusal.kind, RefusalKind::Conflict);
+    let rejection = world.reject(bind("credential-2", "b"));
+    assert_eq!(rejection.kind, RejectionKind::Conflict);
     world.accept(Command::LoseNode(commands::LoseNode {
         node: node_name("node-1"),
         silent_since_us: None,

@@ -1,16 +1,16 @@
 //! What becomes of runs whose node is cut off: fenced, kept, or waited for.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use coordinator_scheduler::explain::explain;
-use platform_spec::{MemberPhase, OnDisconnect, RunId, WorkloadSpec};
+use platform_spec::{OnDisconnect, RankPhase, RunId, WorkloadSpec};
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn asking(on_disconnect: OnDisconnect) -> WorkloadSpec {
+fn with_policy(on_disconnect: OnDisconnect) -> WorkloadSpec {
     WorkloadSpec {
         on_disconnect,
         ..gpus(1)
@@ -20,9 +20,9 @@ fn asking(on_disconnect: OnDisconnect) -> WorkloadSpec {
 /// Two nodes, and a run on the second device of the first.
 fn running(on_disconnect: OnDisconnect) -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
-    let run = world.submit(asking(on_disconnect));
+    let run = world.submit(with_policy(on_disconnect));
     world.place_on(run, &[("node-1", &[1])]);
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     (world, run)
 }
 
@@ -34,7 +34,7 @@ fn lose(world: &mut World) {
     }));
 }
 
-fn comes_back(world: &mut World) {
+fn reconnect(world: &mut World) {
     world.join(describe("node-1", "default", "2xA100-80G"));
 }
 
@@ -46,13 +46,13 @@ fn give_up() -> Command {
     })
 }
 
-fn told(world: &World, run: RunId) -> (String, String) {
+fn explanation(world: &World, run: RunId) -> (String, String) {
     let waiting = explain(&world.state, world.run(run));
     (waiting.summary, waiting.hint.unwrap_or_default())
 }
 
 #[test]
-fn a_run_that_asks_for_nothing_starts_elsewhere_at_once() {
+fn fence_policy_reschedules_run_immediately() {
     let (mut world, run) = running(OnDisconnect::Fence);
     lose(&mut world);
     assert_eq!(world.plan_and_place(), [run]);
@@ -60,12 +60,12 @@ fn a_run_that_asks_for_nothing_starts_elsewhere_at_once() {
 }
 
 #[test]
-fn a_kept_run_goes_on_where_it_is_and_starts_nowhere_else() {
+fn keep_policy_leaves_run_on_lost_node() {
     let (mut world, run) = running(OnDisconnect::Keep);
     lose(&mut world);
     assert_eq!(world.run(run).phase, RunPhase::Active);
     assert_eq!(world.plan_and_place(), []);
-    let (summary, hint) = told(&world, run);
+    let (summary, hint) = explanation(&world, run);
     assert!(summary.starts_with("node node-1 is not heard"), "{summary}");
     assert!(hint.ends_with("platform nodes give-up node-1"), "{hint}");
     let node = node_name("node-1");
@@ -78,14 +78,14 @@ fn a_kept_run_goes_on_where_it_is_and_starts_nowhere_else() {
         "once"
     );
     // Heard again, it is the same attempt, and its end counts.
-    comes_back(&mut world);
-    assert_eq!(told(&world, run).0, "it holds its devices");
+    reconnect(&mut world);
+    assert_eq!(explanation(&world, run).0, "it holds its devices");
     world.end(run, 0, EndKind::Exited { code: 0 });
     assert!(world.run(run).is_ended());
 }
 
 #[test]
-fn a_kept_run_whose_node_was_rebooted_has_ended_and_starts_again() {
+fn keep_policy_requeues_run_after_reboot() {
     let (mut world, run) = running(OnDisconnect::Keep);
     lose(&mut world);
     let mut description = describe("node-1", "default", "2xA100-80G");
@@ -96,16 +96,16 @@ fn a_kept_run_whose_node_was_rebooted_has_ended_and_starts_again() {
 }
 
 #[test]
-fn a_node_that_was_given_up_lets_its_kept_runs_go_and_old_reports_change_nothing() {
+fn abandoning_node_requeues_runs_and_ignores_late_reports() {
     let (mut world, run) = running(OnDisconnect::Keep);
-    let refusal = world.refuse(give_up());
-    assert_eq!(refusal.kind, RefusalKind::Conflict);
+    let rejection = world.reject(give_up());
+    assert_eq!(rejection.kind, RejectionKind::Conflict);
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "node node-1 is not lost: its agent is heard"
     );
     lose(&mut world);
-    let (node, late) = world.report_of(run, 0, MemberPhase::Running);
+    let (node, late) = world.build_report(run, 0, RankPhase::Running);
     world.accept(give_up());
     let audit = world.audit().pop().expect("an entry");
     assert_eq!(
@@ -119,12 +119,12 @@ fn a_node_that_was_given_up_lets_its_kept_runs_go_and_old_reports_change_nothing
 }
 
 #[test]
-fn a_run_that_waits_starts_where_it_was_as_soon_as_its_node_is_back() {
+fn wait_policy_restarts_run_in_place_on_reconnect() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     lose(&mut world);
     assert_eq!(world.run(run).phase, RunPhase::Queued);
     assert_eq!(world.plan_and_place(), [], "nowhere else");
-    let (summary, hint) = told(&world, run);
+    let (summary, hint) = explanation(&world, run);
     assert_eq!(
         summary,
         "held: waits for node node-1 to be heard again, and starts elsewhere in 3600 s"
@@ -134,7 +134,7 @@ fn a_run_that_waits_starts_where_it_was_as_soon_as_its_node_is_back() {
     let other = world.submit(gpus(2));
     world.place_on(other, &[("node-2", &[0, 1])]);
     let next = world.submit(gpus(2));
-    comes_back(&mut world);
+    reconnect(&mut world);
     let attempt = world.attempt(run);
     assert_eq!((attempt.number, world.run(run).losses), (2, 1));
     assert_eq!(attempt.members[0].devices[0].device, device("node-1", 1));
@@ -142,7 +142,7 @@ fn a_run_that_waits_starts_where_it_was_as_soon_as_its_node_is_back() {
 }
 
 #[test]
-fn a_run_that_waits_and_was_fenced_for_a_short_while_starts_in_its_place_at_once() {
+fn wait_policy_restarts_fenced_run_in_place() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     world.end(run, 0, EndKind::Fenced);
     let attempt = world.attempt(run);
@@ -151,7 +151,7 @@ fn a_run_that_waits_and_was_fenced_for_a_short_while_starts_in_its_place_at_once
 }
 
 #[test]
-fn a_run_waits_no_longer_than_it_said_nor_for_a_node_that_was_given_up() {
+fn wait_ends_on_timeout_or_abandoned_node() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     lose(&mut world);
     world.now_us += HOUR_MS * 1000;
@@ -165,7 +165,7 @@ fn a_run_waits_no_longer_than_it_said_nor_for_a_node_that_was_given_up() {
 }
 
 #[test]
-fn a_run_that_waits_for_a_cordoned_node_starts_there_once_that_is_lifted() {
+fn wait_policy_restarts_run_after_uncordon() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     let node = node_name("node-1");
     let reason = "smells of smoke".to_owned();
@@ -174,7 +174,7 @@ fn a_run_that_waits_for_a_cordoned_node_starts_there_once_that_is_lifted() {
         reason,
     }));
     lose(&mut world);
-    comes_back(&mut world);
+    reconnect(&mut world);
     assert_eq!(world.run(run).phase, RunPhase::Queued);
     world.accept(Command::Uncordon(commands::Uncordon { node }));
     assert_eq!(world.attempt(run).number, 2);
@@ -182,11 +182,11 @@ fn a_run_that_waits_for_a_cordoned_node_starts_there_once_that_is_lifted() {
 }
 
 #[test]
-fn a_run_whose_quota_was_taken_meanwhile_goes_into_the_line() {
+fn waiting_run_is_requeued_if_quota_was_removed() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     lose(&mut world);
     world.quota("default", 0, Some(0), None);
-    comes_back(&mut world);
+    reconnect(&mut world);
     assert_eq!(world.run(run).phase, RunPhase::Queued);
     assert_eq!(world.run(run).held_until_us, None);
     world.quota("default", 4, None, None);
@@ -194,7 +194,7 @@ fn a_run_whose_quota_was_taken_meanwhile_goes_into_the_line() {
 }
 
 #[test]
-fn a_gang_that_waits_is_whole_again_only_when_every_node_is_there() {
+fn waiting_gang_restarts_when_all_nodes_are_back() {
     let (mut world, _) = running(OnDisconnect::Fence);
     let gang = WorkloadSpec {
         on_disconnect: OnDisconnect::Wait { for_ms: HOUR_MS },
@@ -205,30 +205,30 @@ fn a_gang_that_waits_is_whole_again_only_when_every_node_is_there() {
     lose(&mut world);
     world.end(run, 1, EndKind::Stopped);
     assert_eq!(world.run(run).phase, RunPhase::Queued);
-    comes_back(&mut world);
+    reconnect(&mut world);
     let nodes: Vec<_> = world.attempt(run).members.iter().map(|m| &m.node).collect();
     assert_eq!(nodes, [&node_name("node-1"), &node_name("node-2")]);
     assert_eq!(world.attempt(run).number, 2);
 }
 
 #[test]
-fn a_wait_for_no_time_is_refused() {
+fn rejects_zero_disconnect_wait() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    let refusal = world.refuse(submit(asking(OnDisconnect::Wait { for_ms: 0 })));
-    assert_eq!(refusal.kind, RefusalKind::Invalid);
+    let rejection = world.reject(submit(with_policy(OnDisconnect::Wait { for_ms: 0 })));
+    assert_eq!(rejection.kind, RejectionKind::Invalid);
 }
 
 #[test]
-fn what_was_written_before_there_was_a_choice_is_fenced() {
+fn legacy_spec_defaults_to_fence_policy() {
     let (world, run) = running(OnDisconnect::Fence);
     let spec = rmp_serde::to_vec_named(&*world.run(run).spec).expect("it encodes");
-    let words = String::from_utf8_lossy(&spec).into_owned();
-    assert!(!words.contains("on_disconnect"), "the usual is not written");
-    let read: WorkloadSpec = rmp_serde::from_slice(&spec).expect("it decodes");
-    assert_eq!(read.on_disconnect, OnDisconnect::Fence);
-    for asked in [OnDisconnect::Keep, OnDisconnect::Wait { for_ms: HOUR_MS }] {
-        let spec = rmp_serde::to_vec_named(&asking(asked)).expect("it encodes");
-        let read: WorkloadSpec = rmp_serde::from_slice(&spec).expect("it decodes");
-        assert_eq!(read.on_disconnect, asked);
+    let text = String::from_utf8_lossy(&spec).into_owned();
+    assert!(!text.contains("on_disconnect"), "the usual is not written");
+    let decoded: WorkloadSpec = rmp_serde::from_slice(&spec).expect("it decodes");
+    assert_eq!(decoded.on_disconnect, OnDisconnect::Fence);
+    for policy in [OnDisconnect::Keep, OnDisconnect::Wait { for_ms: HOUR_MS }] {
+        let spec = rmp_serde::to_vec_named(&with_policy(policy)).expect("it encodes");
+        let decoded: WorkloadSpec = rmp_serde::from_slice(&spec).expect("it decodes");
+        assert_eq!(decoded.on_disconnect, policy);
     }
 }

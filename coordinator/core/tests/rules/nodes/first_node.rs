@@ -1,10 +1,10 @@
 //! Runs that are submitted before any node has joined: they wait for the first, and say so where none that joins could
 //! hold them.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::runs::RunPhase;
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, Waiting, explain};
+use coordinator_scheduler::explain::{WaitKind, WaitReason, explain};
 use platform_spec::{FIRST_NODE_LEVEL, RunId, WorkloadSpec};
 
 fn early(spec: WorkloadSpec) -> WorkloadSpec {
@@ -14,13 +14,13 @@ fn early(spec: WorkloadSpec) -> WorkloadSpec {
     }
 }
 
-fn why(world: &World, run: RunId) -> Waiting {
+fn explanation(world: &World, run: RunId) -> WaitReason {
     explain(&world.state, world.run(run))
 }
 
 #[test]
-fn the_first_node_starts_what_waits_for_it_and_says_whether_that_gets_a_gpu() {
-    for (devices, given) in [("2xA100-80G", 1), ("", 0)] {
+fn first_node_resolves_gpu_default_and_starts_queued_runs() {
+    for (devices, expected) in [("2xA100-80G", 1), ("", 0)] {
         let mut world = World::new();
         let run = world.submit(early(spec()));
         let array = world.submit_array("0-2%1", early(spec()));
@@ -29,8 +29,8 @@ fn the_first_node_starts_what_waits_for_it_and_says_whether_that_gets_a_gpu() {
             ..early(spec())
         });
         assert!(world.plan_and_place().is_empty());
-        let waiting = why(&world, run);
-        assert_eq!(waiting.tier, Tier::WaitingForNodes);
+        let waiting = explanation(&world, run);
+        assert_eq!(waiting.tier, WaitKind::WaitingForNodes);
         assert_eq!(waiting.summary, "no node has joined yet");
         let hint = waiting.hint.unwrap();
         assert!(hint.contains("platform agent"), "{hint}");
@@ -42,12 +42,12 @@ fn the_first_node_starts_what_waits_for_it_and_says_whether_that_gets_a_gpu() {
         assert_eq!(world.plan_and_place(), [run, array.first_run()]);
         assert_eq!(world.run(follower).phase, RunPhase::Held);
         let mut runs = world.state.runs().values();
-        assert!(runs.all(|run| run.spec.gpus == Some(given)));
+        assert!(runs.all(|run| run.spec.gpus == Some(expected)));
     }
 }
 
 #[test]
-fn a_run_that_no_node_could_hold_says_so_until_one_that_can_joins() {
+fn unschedulable_run_is_explained_until_suitable_node_joins() {
     type Change = fn(&mut WorkloadSpec);
     let table: [(Change, &str, &str); 4] = [
         (|s| s.gpus = Some(4), "largest node", "up to --gpus 2"),
@@ -64,46 +64,46 @@ fn a_run_that_no_node_could_hold_says_so_until_one_that_can_joins() {
         ),
     ];
     for (change, message, advice) in table {
-        let mut asked = early(spec());
-        change(&mut asked);
+        let mut request = early(spec());
+        change(&mut request);
         let mut world = World::new();
-        let run = world.submit(asked);
+        let run = world.submit(request);
         world.join(describe("node-1", "default", "2xA100-80G"));
         assert!(world.plan_and_place().is_empty());
-        let waiting = why(&world, run);
-        assert_eq!(waiting.tier, Tier::WaitingForNodes);
+        let waiting = explanation(&world, run);
+        assert_eq!(waiting.tier, WaitKind::WaitingForNodes);
         assert!(waiting.summary.contains(message), "{}", waiting.summary);
         let hint = waiting.hint.unwrap();
         assert!(hint.contains(advice), "{hint}");
 
-        let mut able = describe("node-2", "default", "4xH100-80G");
-        able.runtimes.insert("docker".to_owned());
-        world.join(able);
+        let mut suitable = describe("node-2", "default", "4xH100-80G");
+        suitable.runtimes.insert("docker".to_owned());
+        world.join(suitable);
         assert_eq!(world.plan_and_place(), [run]);
     }
 }
 
 #[test]
-fn what_was_refused_before_any_node_had_joined_still_is() {
+fn invalid_runs_are_rejected_before_first_node() {
     let mut world = World::new();
     // Entries of older coordinators do not say that a run may wait.
-    let old = world.refuse(submit(spec()));
+    let old = world.reject(submit(spec()));
     assert_eq!(old.message, "pool default has no nodes");
     assert_eq!(submit(spec()).feature_level(), 1);
     assert_eq!(submit(early(spec())).feature_level(), FIRST_NODE_LEVEL);
-    let mistyped = world.refuse(submit(WorkloadSpec {
+    let mistyped = world.reject(submit(WorkloadSpec {
         pool: Some(pool_name("defualt")),
         ..early(spec())
     }));
-    assert_eq!(mistyped.kind, RefusalKind::NotFound);
-    let contradictory = world.refuse(submit(WorkloadSpec {
+    assert_eq!(mistyped.kind, RejectionKind::NotFound);
+    let contradictory = world.reject(submit(WorkloadSpec {
         gpu_memory_mib: Some(1024),
         ..early(gpus(0))
     }));
-    assert_eq!(contradictory.kind, RefusalKind::Invalid);
+    assert_eq!(contradictory.kind, RejectionKind::Invalid);
     // A node joined while the request was on its way.
     world.join(describe("node-1", "default", "2xA100-80G"));
-    world.refuse(submit(early(gpus(3))));
+    world.reject(submit(early(gpus(3))));
     let run = world.submit(early(gpus(2)));
     assert!(!world.run(run).spec.precedes_nodes);
 }

@@ -1,6 +1,6 @@
 //! Nodes come, change, are withdrawn, are lost and come back.
 
-use coordinator_admission::{NodeDescription, RefusalKind};
+use coordinator_admission::{NodeDescription, RejectionKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::nodes::NodeCondition;
 use coordinator_core::runs::{EndKind, RunPhase};
@@ -8,14 +8,14 @@ use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use platform_spec::{RunId, WorkloadSpec};
 
-fn held() -> (World, RunId) {
+fn with_placed_run() -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[1])]);
     (world, run)
 }
 
-fn lost(world: &World, run: RunId, message: &str) {
+fn assert_lost(world: &World, run: RunId, message: &str) {
     assert_eq!(world.run(run).phase, RunPhase::Queued);
     assert_eq!((world.run(run).failures, world.run(run).losses), (0, 1));
     let end = world.attempt(run).end.clone().expect("an end");
@@ -23,7 +23,7 @@ fn lost(world: &World, run: RunId, message: &str) {
 }
 
 #[test]
-fn a_node_creates_the_pool_that_it_joins() {
+fn joining_node_creates_its_pool() {
     let mut world = World::new();
     world.join(describe("node-1", "gold", "A100-80G"));
     assert_eq!(
@@ -33,8 +33,8 @@ fn a_node_creates_the_pool_that_it_joins() {
 }
 
 #[test]
-fn a_node_that_says_the_same_again_changes_nothing() {
-    let (mut world, run) = held();
+fn identical_registration_is_noop() {
+    let (mut world, run) = with_placed_run();
     let description = NodeDescription::clone(&world.state.nodes()["node-1"].description);
     let outbox = world.state.outbox().len();
     let events = world.accept(Command::RegisterNode(commands::RegisterNode {
@@ -46,46 +46,46 @@ fn a_node_that_says_the_same_again_changes_nothing() {
 }
 
 #[test]
-fn a_device_named_twice_is_refused() {
+fn rejects_duplicate_device_id() {
     let mut world = World::new();
     let mut description = describe("node-1", "default", "2xA100-80G");
     description.devices[1].id = device("node-1", 0);
-    let refusal = world.refuse(Command::RegisterNode(commands::RegisterNode {
+    let rejection = world.reject(Command::RegisterNode(commands::RegisterNode {
         description: Box::new(description),
     }));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "node node-1 names device node-1-gpu-0 twice"
     );
 }
 
 #[test]
-fn a_changed_boot_id_frees_what_the_node_held() {
-    let (mut world, run) = held();
+fn new_boot_id_releases_allocations() {
+    let (mut world, run) = with_placed_run();
     let mut description = describe("node-1", "default", "2xA100-80G");
     description.boot_id = "boot-2".to_owned();
     world.join(description);
-    lost(&world, run, "the node rebooted");
+    assert_lost(&world, run, "the node rebooted");
     assert_eq!(world.state.nodes()["node-1"].devices[1].share_milli, 0);
 }
 
 #[test]
-fn a_vanished_device_ends_the_attempt_that_held_it_and_no_other() {
-    let (mut world, run) = held();
+fn removed_device_ends_only_its_own_attempt() {
+    let (mut world, run) = with_placed_run();
     let other = world.submit(gpus(1));
     world.place_on(other, &[("node-1", &[0])]);
     let mut description = describe("node-1", "default", "2xA100-80G");
     description.devices.remove(1);
     world.join(description);
-    lost(&world, run, "a device it held has vanished");
+    assert_lost(&world, run, "a device it held has vanished");
     assert_eq!(world.run(other).phase, RunPhase::Active);
     assert_eq!(world.state.nodes()["node-1"].devices.len(), 1);
     world.end(other, 0, EndKind::Exited { code: 0 });
 }
 
 #[test]
-fn devices_that_change_their_order_keep_their_holders() {
-    let (mut world, run) = held();
+fn reordered_devices_keep_their_allocations() {
+    let (mut world, run) = with_placed_run();
     let mut description = describe("node-1", "default", "2xA100-80G");
     description.devices.reverse();
     world.join(description);
@@ -96,16 +96,16 @@ fn devices_that_change_their_order_keep_their_holders() {
 }
 
 #[test]
-fn a_device_that_shrank_below_what_it_had_granted_counts_as_vanished() {
-    let (mut world, run) = held();
+fn device_smaller_than_its_grants_counts_as_removed() {
+    let (mut world, run) = with_placed_run();
     let mut description = describe("node-1", "default", "2xA100-80G");
     description.devices[1].memory_mib -= 1;
     world.join(description);
-    lost(&world, run, "a device it held has vanished");
+    assert_lost(&world, run, "a device it held has vanished");
 }
 
 #[test]
-fn a_node_that_comes_back_with_less_memory_keeps_its_runs_and_takes_no_more() {
+fn overcommitted_node_keeps_runs_but_accepts_no_more() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     let spec = WorkloadSpec {
         memory_mib: Some(300 * 1024),
@@ -127,14 +127,14 @@ fn a_node_that_comes_back_with_less_memory_keeps_its_runs_and_takes_no_more() {
 }
 
 #[test]
-fn a_lost_node_frees_what_it_held_and_is_ready_when_it_comes_back() {
-    let (mut world, run) = held();
+fn lost_node_releases_allocations_and_recovers_on_rejoin() {
+    let (mut world, run) = with_placed_run();
     let node = node_name("node-1");
     world.accept(Command::LoseNode(commands::LoseNode {
         node: node.clone(),
         silent_since_us: None,
     }));
-    lost(&world, run, "node node-1 was not heard past its lease");
+    assert_lost(&world, run, "node node-1 was not heard past its lease");
     assert_eq!(
         world.accept(Command::LoseNode(commands::LoseNode {
             node: node.clone(),
@@ -143,16 +143,16 @@ fn a_lost_node_frees_what_it_held_and_is_ready_when_it_comes_back() {
         [],
         "once"
     );
-    let refusal = world.refuse(Command::Uncordon(commands::Uncordon { node }));
-    assert_eq!(refusal.kind, RefusalKind::Conflict);
-    assert_eq!(refusal.message, "node node-1 is lost");
+    let rejection = world.reject(Command::Uncordon(commands::Uncordon { node }));
+    assert_eq!(rejection.kind, RejectionKind::Conflict);
+    assert_eq!(rejection.message, "node node-1 is lost");
     world.join(describe("node-1", "default", "2xA100-80G"));
     assert!(world.state.nodes()["node-1"].is_ready());
 }
 
 #[test]
-fn an_operators_cordon_outlives_the_loss_of_the_node() {
-    let (mut world, run) = held();
+fn cordon_survives_node_loss() {
+    let (mut world, run) = with_placed_run();
     let node = node_name("node-1");
     world.accept(Command::Cordon(commands::Cordon {
         node: node.clone(),
@@ -167,7 +167,7 @@ fn an_operators_cordon_outlives_the_loss_of_the_node() {
         node,
         silent_since_us: None,
     }));
-    lost(&world, run, "node node-1 was not heard past its lease");
+    assert_lost(&world, run, "node node-1 was not heard past its lease");
     world.join(describe("node-1", "default", "2xA100-80G"));
     assert!(matches!(
         world.state.nodes()["node-1"].condition,
@@ -176,8 +176,8 @@ fn an_operators_cordon_outlives_the_loss_of_the_node() {
 }
 
 #[test]
-fn a_gang_that_loses_one_node_stops_on_the_others_and_waits_again() {
-    let (mut world, _) = held();
+fn losing_one_node_stops_and_requeues_gang() {
+    let (mut world, _) = with_placed_run();
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[0]), ("node-2", &[0])]);
     let events = world.accept(Command::LoseNode(commands::LoseNode {
@@ -191,12 +191,12 @@ fn a_gang_that_loses_one_node_stops_on_the_others_and_waits_again() {
         "the other member still holds"
     );
     world.end(run, 1, EndKind::Stopped);
-    lost(&world, run, "node node-1 was not heard past its lease");
+    assert_lost(&world, run, "node node-1 was not heard past its lease");
 }
 
 #[test]
-fn unknown_nodes_are_named_with_those_there_are() {
-    let (mut world, _) = held();
+fn unknown_node_error_lists_existing_nodes() {
+    let (mut world, _) = with_placed_run();
     let node = node_name("node-9");
     let reason = "x".to_owned();
     for command in [
@@ -216,16 +216,16 @@ fn unknown_nodes_are_named_with_those_there_are() {
             silent_since_us: None,
         }),
     ] {
-        let refusal = world.refuse(command);
-        assert_eq!(refusal.kind, RefusalKind::NotFound);
-        assert_eq!(refusal.message, "node \"node-9\" does not exist");
-        assert_eq!(refusal.allowed.as_deref(), Some("node-1, node-2"));
+        let rejection = world.reject(command);
+        assert_eq!(rejection.kind, RejectionKind::NotFound);
+        assert_eq!(rejection.message, "node \"node-9\" does not exist");
+        assert_eq!(rejection.allowed.as_deref(), Some("node-1, node-2"));
     }
 }
 
 #[test]
-fn a_drain_for_ever_does_not_overflow() {
-    let (mut world, _) = held();
+fn max_drain_grace_does_not_overflow() {
+    let (mut world, _) = with_placed_run();
     world.accept(Command::Drain(commands::Drain {
         node: node_name("node-1"),
         reason: "some day".to_owned(),
@@ -240,7 +240,7 @@ fn a_drain_for_ever_does_not_overflow() {
 }
 
 #[test]
-fn a_node_that_claims_absurd_capacity_is_refused_before_it_breaks_any_sum() {
+fn rejects_node_with_implausible_capacity() {
     type Change = fn(&mut NodeDescription);
     let table: &[Change] = &[
         |node| node.devices[0].memory_mib = u64::MAX,
@@ -251,10 +251,14 @@ fn a_node_that_claims_absurd_capacity_is_refused_before_it_breaks_any_sum() {
     for change in table {
         let mut description = describe("node-1", "default", "2xA100-80G");
         change(&mut description);
-        let refusal = World::new().refuse(Command::RegisterNode(commands::RegisterNode {
+        let rejection = World::new().reject(Command::RegisterNode(commands::RegisterNode {
             description: Box::new(description),
         }));
-        assert_eq!(refusal.kind, RefusalKind::Invalid);
-        assert!(refusal.message.starts_with("node node-1 says that it has"));
+        assert_eq!(rejection.kind, RejectionKind::Invalid);
+        assert!(
+            rejection
+                .message
+                .starts_with("node node-1 says that it has")
+        );
     }
 }

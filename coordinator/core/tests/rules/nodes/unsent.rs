@@ -4,11 +4,11 @@ use coordinator_core::commands;
 use coordinator_core::commands::Command;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
-use platform_spec::MemberKey;
+use platform_spec::RankKey;
 use std::collections::BTreeSet;
 
 #[test]
-fn what_a_lost_node_has_not_sent_is_known_until_it_is_back_or_given_up() {
+fn tracks_unsent_output_until_node_rejoins_or_is_abandoned() {
     let devices = "2xA100-80G";
     let mut world = World::with_nodes(&[("node-1", devices), ("node-2", "")]);
     let (early, late) = (world.submit(gpus(1)), world.submit(gpus(1)));
@@ -18,25 +18,33 @@ fn what_a_lost_node_has_not_sent_is_known_until_it_is_back_or_given_up() {
     let since_us = world.now_us;
     world.end(late, 0, EndKind::Exited { code: 0 });
     let node = node_name("node-1");
-    let key = MemberKey {
+    let key = RankKey {
         run: late,
         attempt: 1,
         member: 0,
     };
-    let members = world.state.ended_on(&node, since_us);
+    let members = world.state.ranks_ended_on(&node, since_us);
     assert_eq!(members, BTreeSet::from([key]));
-    assert!(world.state.ended_on(&node_name("node-2"), 0).is_empty());
+    assert!(
+        world
+            .state
+            .ranks_ended_on(&node_name("node-2"), 0)
+            .is_empty()
+    );
     let lose = |world: &mut World| {
         world.accept(Command::NoteUnsent(commands::NoteUnsent {
             node: node.clone(),
             members: members.clone(),
         }));
-        assert!(!world.state.was_lost_with(key, &node), "it is still there");
+        assert!(
+            !world.state.has_unsent_on_lost_node(key, &node),
+            "it is still there"
+        );
         world.accept(Command::LoseNode(commands::LoseNode {
             node: node.clone(),
             silent_since_us: None,
         }));
-        assert!(world.state.was_lost_with(key, &node));
+        assert!(world.state.has_unsent_on_lost_node(key, &node));
     };
     lose(&mut world);
     world.join(describe("node-1", "default", devices));
@@ -47,5 +55,5 @@ fn what_a_lost_node_has_not_sent_is_known_until_it_is_back_or_given_up() {
         reason: "it burnt".to_owned(),
         silent_since_us: None,
     }));
-    assert!(!world.state.was_lost_with(key, &node));
+    assert!(!world.state.has_unsent_on_lost_node(key, &node));
 }

@@ -1,25 +1,25 @@
 //! What is kept of a shared device's memory for its driver: who has a whole device has all of it, and of
 //! a shared one no more is given out than the reserve leaves.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::EndKind;
 use coordinator_core::state::State;
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain};
+use coordinator_scheduler::explain::{WaitKind, explain};
 use platform_spec::{Policy, RunId, WorkloadSpec};
 
 const RESERVE_MIB: u64 = 2_000;
 /// What the reserve leaves of a device of 80 GiB.
-const GIVEN_OUT_MIB: u64 = 80 * 1024 - RESERVE_MIB;
+const USABLE_MIB: u64 = 80 * 1024 - RESERVE_MIB;
 
-fn reserving(devices: &str, reserve_mib: u64) -> World {
+fn with_reserve(devices: &str, reserve_mib: u64) -> World {
     let mut world = World::with_nodes(&[("node-1", devices)]);
     world.set_policy(|policy| policy.gpu_memory_reserve_mib = reserve_mib);
     world
 }
 
-fn asking(share_milli: u32, memory_mib: u64) -> WorkloadSpec {
+fn share_with_memory(share_milli: u32, memory_mib: u64) -> WorkloadSpec {
     WorkloadSpec {
         gpu_memory_mib: Some(memory_mib),
         ..share(share_milli)
@@ -31,48 +31,45 @@ fn memory_of(world: &World, run: RunId) -> u64 {
 }
 
 #[test]
-fn parts_of_a_device_are_parts_of_what_the_reserve_leaves() {
-    let mut world = reserving("A100-80G", RESERVE_MIB);
+fn shares_divide_memory_left_after_reserve() {
+    let mut world = with_reserve("A100-80G", RESERVE_MIB);
     let half = world.submit(share(500));
     let quarters = [world.submit(share(250)), world.submit(share(250))];
     assert_eq!(world.plan_and_place(), [half, quarters[0], quarters[1]]);
-    assert_eq!(memory_of(&world, half), GIVEN_OUT_MIB / 2);
-    assert_eq!(memory_of(&world, quarters[0]), GIVEN_OUT_MIB / 4);
+    assert_eq!(memory_of(&world, half), USABLE_MIB / 2);
+    assert_eq!(memory_of(&world, quarters[0]), USABLE_MIB / 4);
 }
 
 #[test]
-fn who_has_a_whole_device_has_all_of_its_memory() {
-    let mut world = reserving("2xA100-80G", RESERVE_MIB);
-    let silent = world.submit(gpus(1));
-    let asks_all = world.submit(WorkloadSpec {
+fn exclusive_device_gets_all_memory() {
+    let mut world = with_reserve("2xA100-80G", RESERVE_MIB);
+    let implicit = world.submit(gpus(1));
+    let explicit = world.submit(WorkloadSpec {
         gpu_memory_mib: Some(80 * 1024),
         ..gpus(1)
     });
-    assert_eq!(world.plan_and_place(), [silent, asks_all]);
-    for run in [silent, asks_all] {
+    assert_eq!(world.plan_and_place(), [implicit, explicit]);
+    for run in [implicit, explicit] {
         assert_eq!(memory_of(&world, run), 80 * 1024);
     }
 }
 
 #[test]
-fn what_runs_of_one_device_ask_for_ends_where_the_reserve_begins() {
-    for (second_mib, fits) in [
-        (GIVEN_OUT_MIB - 40_000, true),
-        (GIVEN_OUT_MIB - 39_999, false),
-    ] {
-        let mut world = reserving("A100-80G", RESERVE_MIB);
-        let first = world.submit(asking(100, 40_000));
-        let second = world.submit(asking(100, second_mib));
+fn combined_requests_cannot_use_reserve() {
+    for (second_mib, fits) in [(USABLE_MIB - 40_000, true), (USABLE_MIB - 39_999, false)] {
+        let mut world = with_reserve("A100-80G", RESERVE_MIB);
+        let first = world.submit(share_with_memory(100, 40_000));
+        let second = world.submit(share_with_memory(100, second_mib));
         let placed = world.plan_and_place();
         assert_eq!(placed.contains(&second), fits, "{second_mib} MiB");
         if fits {
             continue;
         }
         // A plan that is wrong about it does not get past `apply`.
-        let refused = world.try_place(placement(second, 1, &[("node-1", &[0])]));
-        assert_eq!(refused, Err("node node-1: GPUs exhausted".to_owned()));
+        let result = world.try_place(placement(second, 1, &[("node-1", &[0])]));
+        assert_eq!(result, Err("node node-1: GPUs exhausted".to_owned()));
         let waiting = explain(&world.state, world.run(second));
-        assert_eq!(waiting.tier, Tier::WaitingForCapacity);
+        assert_eq!(waiting.tier, WaitKind::WaitingForCapacity);
         assert_eq!(
             waiting.reasons,
             [
@@ -86,23 +83,23 @@ fn what_runs_of_one_device_ask_for_ends_where_the_reserve_begins() {
 }
 
 #[test]
-fn a_part_that_asks_for_more_than_is_ever_given_out_is_refused_with_what_would_do() {
-    let mut world = reserving("A100-80G", RESERVE_MIB);
-    let refusal = world.refuse(submit(asking(500, GIVEN_OUT_MIB + 1)));
+fn rejects_share_above_allocatable_memory() {
+    let mut world = with_reserve("A100-80G", RESERVE_MIB);
+    let rejection = world.reject(submit(share_with_memory(500, USABLE_MIB + 1)));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "79921 MiB of GPU memory are asked for, and the largest GPU of pool default has 81920 MiB, of which 2000 MiB are kept for the driver where runs share it"
     );
     assert_eq!(
-        refusal.allowed.as_deref(),
+        rejection.allowed.as_deref(),
         Some("up to --gpu-memory 79920M, or a whole GPU, and all of its memory, with --gpus 1")
     );
-    world.submit(asking(500, GIVEN_OUT_MIB));
+    world.submit(share_with_memory(500, USABLE_MIB));
 }
 
 #[test]
-fn a_device_that_the_reserve_fills_is_shared_by_nobody() {
-    let mut world = reserving("A100-80G", RESERVE_MIB);
+fn device_no_larger_than_reserve_cannot_be_shared() {
+    let mut world = with_reserve("A100-80G", RESERVE_MIB);
     let mut slice = describe("node-2", "slices", "T4-16G");
     slice.devices[0].memory_mib = RESERVE_MIB;
     world.join(slice);
@@ -110,9 +107,9 @@ fn a_device_that_the_reserve_fills_is_shared_by_nobody() {
         pool: Some(pool_name("slices")),
         ..spec
     };
-    let refusal = world.refuse(submit(in_slices(share(500))));
+    let rejection = world.reject(submit(in_slices(share(500))));
     assert_eq!(
-        refusal.allowed.as_deref(),
+        rejection.allowed.as_deref(),
         Some("a whole GPU, and all of its memory, with --gpus 1")
     );
     let whole = world.submit(in_slices(gpus(1)));
@@ -122,30 +119,30 @@ fn a_device_that_the_reserve_fills_is_shared_by_nobody() {
 }
 
 #[test]
-fn a_reserve_that_grows_stops_nobody_and_binds_who_comes_next() {
-    let mut world = reserving("A100-80G", 0);
-    let halves = [(); 2].map(|()| world.submit(asking(400, 40 * 1024)));
+fn raised_reserve_affects_only_new_placements() {
+    let mut world = with_reserve("A100-80G", 0);
+    let halves = [(); 2].map(|()| world.submit(share_with_memory(400, 40 * 1024)));
     assert_eq!(world.plan_and_place(), halves);
     world.set_policy(|policy| policy.gpu_memory_reserve_mib = RESERVE_MIB);
-    let next = world.submit(asking(100, 40 * 1024 - RESERVE_MIB));
+    let next = world.submit(share_with_memory(100, 40 * 1024 - RESERVE_MIB));
     assert_eq!(world.plan_and_place(), []);
     assert_eq!(world.plan_and_preempt(), []);
     for run in halves {
-        assert!(!world.attempt(run).is_over());
+        assert!(!world.attempt(run).is_ended());
         assert_eq!(memory_of(&world, run), 40 * 1024, "as it was granted");
     }
     world.end(halves[0], 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), [next]);
     // Without a reserve the device is given out to the last MiB again.
     world.set_policy(|policy| policy.gpu_memory_reserve_mib = 0);
-    let last = world.submit(asking(100, RESERVE_MIB));
+    let last = world.submit(share_with_memory(100, RESERVE_MIB));
     assert_eq!(world.plan_and_place(), [last]);
 }
 
 #[test]
-fn a_reserve_that_leaves_less_than_half_of_the_smallest_device_is_refused() {
+fn rejects_reserve_above_half_of_smallest_device() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G"), ("node-2", "T4-16G")]);
-    let reserving = |world: &World, reserve_mib| {
+    let with_reserve = |world: &World, reserve_mib| {
         Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(Policy {
                 gpu_memory_reserve_mib: reserve_mib,
@@ -154,29 +151,29 @@ fn a_reserve_that_leaves_less_than_half_of_the_smallest_device_is_refused() {
         })
     };
     for absurd_mib in [8 * 1024 + 1, 80 * 1024, u64::MAX] {
-        let refusal = world.refuse(reserving(&world, absurd_mib));
-        assert_eq!(refusal.kind, RefusalKind::Invalid);
+        let rejection = world.reject(with_reserve(&world, absurd_mib));
+        assert_eq!(rejection.kind, RejectionKind::Invalid);
         assert!(
-            refusal.message.contains(&format!("{absurd_mib} MiB")),
-            "{refusal:?}"
+            rejection.message.contains(&format!("{absurd_mib} MiB")),
+            "{rejection:?}"
         );
         assert_eq!(
-            refusal.allowed.as_deref(),
+            rejection.allowed.as_deref(),
             Some("0 to 8192M, half of what the smallest GPU has")
         );
     }
-    world.accept(reserving(&world, 8 * 1024));
-    World::new().refuse(reserving(&World::new(), u64::MAX));
+    world.accept(with_reserve(&world, 8 * 1024));
+    World::new().reject(with_reserve(&World::new(), u64::MAX));
 }
 
 #[test]
-fn a_models_caps_count_what_the_reserve_leaves() {
-    let mut world = reserving("A100-80G", RESERVE_MIB);
+fn model_caps_exclude_reserved_memory() {
+    let mut world = with_reserve("A100-80G", RESERVE_MIB);
     // More than a half has of a shared device, less than half of the device.
-    let cap_mib = GIVEN_OUT_MIB / 2 + 1;
+    let cap_mib = USABLE_MIB / 2 + 1;
     world.set_policy(|policy| {
         policy.gpu_memory_caps_mib = [("bert".to_owned(), cap_mib)].into();
-        policy.gpu_memory_cap_sums_mib = [("bert".to_owned(), GIVEN_OUT_MIB)].into();
+        policy.gpu_memory_cap_sums_mib = [("bert".to_owned(), USABLE_MIB)].into();
     });
     let halves = [(); 2].map(|()| {
         world.submit(WorkloadSpec {
@@ -185,23 +182,23 @@ fn a_models_caps_count_what_the_reserve_leaves() {
         })
     });
     assert_eq!(world.plan_and_place(), halves, "both under both caps");
-    assert_eq!(world.state.gpu_memory_held_mib("bert"), GIVEN_OUT_MIB);
+    assert_eq!(world.state.gpu_memory_held_mib("bert"), USABLE_MIB);
 }
 
 /// What an earlier version stored: the same without the field, under a name of equal length that nobody
 /// reads.
 fn without_reserve(mut stored: Vec<u8>) -> Vec<u8> {
-    let (field, unread) = (b"gpu_memory_reserve_mib", b"a_field_of_later_times");
+    let (field, unknown) = (b"gpu_memory_reserve_mib", b"a_field_of_later_times");
     let at = stored
         .windows(field.len())
         .position(|bytes| bytes == field)
         .expect("a stored policy has the field");
-    stored[at..at + field.len()].copy_from_slice(unread);
+    stored[at..at + field.len()].copy_from_slice(unknown);
     stored
 }
 
 #[test]
-fn a_state_and_a_log_from_before_there_was_a_reserve_give_what_they_gave() {
+fn legacy_state_and_log_have_zero_reserve() {
     let new = State::default();
     assert_eq!(new.policy().gpu_memory_reserve_mib, 1_536);
     let stored = rmp_serde::to_vec_named(&new).expect("a state encodes");
@@ -219,7 +216,7 @@ fn a_state_and_a_log_from_before_there_was_a_reserve_give_what_they_gave() {
     let logged = rmp_serde::to_vec_named(&command).expect("a command encodes");
     let logged = rmp_serde::from_slice(&without_reserve(logged)).expect("an old command reads");
     world.accept(logged);
-    for half in [(); 2].map(|()| world.submit(asking(500, 40 * 1024))) {
+    for half in [(); 2].map(|()| world.submit(share_with_memory(500, 40 * 1024))) {
         world.place_on(half, &[("node-1", &[0])]);
     }
 }

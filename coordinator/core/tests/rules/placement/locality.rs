@@ -1,6 +1,6 @@
 //! Runs go where their image or their files are already, among nodes that are as good.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands;
 use coordinator_core::commands::Command;
 use coordinator_fixtures::*;
@@ -19,7 +19,7 @@ fn world() -> World {
     world
 }
 
-fn holds(world: &mut World, node: &str, images: &[&str]) {
+fn report_images(world: &mut World, node: &str, images: &[&str]) {
     let audited = world.state.outbox().len();
     let events = world.accept(Command::NoteImages(commands::NoteImages {
         node: node_name(node),
@@ -30,7 +30,7 @@ fn holds(world: &mut World, node: &str, images: &[&str]) {
 }
 
 /// Where the next run with this image goes.
-fn node_of_next(world: &mut World, image: &str) -> String {
+fn place_with_image(world: &mut World, image: &str) -> String {
     let run = world.submit(WorkloadSpec {
         image: Some(image.to_owned()),
         ..gpus(1)
@@ -42,37 +42,37 @@ fn node_of_next(world: &mut World, image: &str) -> String {
 }
 
 #[test]
-fn a_run_goes_to_a_node_that_holds_its_image_however_that_is_written() {
+fn prefers_node_with_image_under_equivalent_name() {
     let mut world = world();
-    holds(&mut world, "node-2", &["python:3.12", "train:latest"]);
-    holds(&mut world, "node-3", &["registry:5000/team/train:2"]);
+    report_images(&mut world, "node-2", &["python:3.12", "train:latest"]);
+    report_images(&mut world, "node-3", &["registry:5000/team/train:2"]);
     for (image, node) in [
         ("python:3.12", "node-2"),
         ("docker.io/library/train", "node-2"),
         ("registry:5000/team/train:2", "node-3"),
     ] {
-        assert_eq!(node_of_next(&mut world, image), node, "{image}");
+        assert_eq!(place_with_image(&mut world, image), node, "{image}");
     }
     // It has let go of it, and another has it.
-    holds(&mut world, "node-2", &[]);
-    holds(&mut world, "node-3", &["python:3.12"]);
-    assert_eq!(node_of_next(&mut world, "python:3.12"), "node-3");
+    report_images(&mut world, "node-2", &[]);
+    report_images(&mut world, "node-3", &["python:3.12"]);
+    assert_eq!(place_with_image(&mut world, "python:3.12"), "node-3");
 }
 
 #[test]
-fn a_node_with_the_image_and_no_room_keeps_nobody_waiting() {
+fn does_not_wait_for_full_node_with_image() {
     let mut world = world();
-    holds(&mut world, "node-2", &["python:3.12"]);
+    report_images(&mut world, "node-2", &["python:3.12"]);
     let other = world.submit(gpus(2));
     world.place_on(other, &[("node-2", &[0, 1])]);
-    assert_ne!(node_of_next(&mut world, "python:3.12"), "node-2");
+    assert_ne!(place_with_image(&mut world, "python:3.12"), "node-2");
 }
 
 #[test]
-fn a_node_that_tells_of_too_many_images_is_refused() {
+fn rejects_report_with_too_many_images() {
     let mut world = world();
     let images: BTreeSet<String> = (0..257).map(|number| format!("image-{number}")).collect();
     let node = node_name("node-1");
-    let refusal = world.refuse(Command::NoteImages(commands::NoteImages { node, images }));
-    assert_eq!(refusal.kind, RefusalKind::Invalid);
+    let rejection = world.reject(Command::NoteImages(commands::NoteImages { node, images }));
+    assert_eq!(rejection.kind, RejectionKind::Invalid);
 }

@@ -7,21 +7,21 @@ use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use platform_spec::{RunId, WorkloadSpec};
 
-const LONG_US: u64 = 3_600_000_000;
+const HOUR_US: u64 = 3_600_000_000;
 
-fn preempt(world: &World, run: RunId, claimant: RunId) -> Command {
+fn preempt(world: &World, run: RunId, preemptor: RunId) -> Command {
     Command::Preempt(commands::Preempt {
         preemptions: vec![Preemption {
             run,
             attempt: world.run(run).attempts.len() as u32,
-            claimant,
+            claimant: preemptor,
             moves_to: None,
         }],
     })
 }
 
-fn refused(world: &mut World, run: RunId, claimant: RunId) -> String {
-    let command = preempt(world, run, claimant);
+fn rejection_reason(world: &mut World, run: RunId, preemptor: RunId) -> String {
+    let command = preempt(world, run, preemptor);
     match world.apply(command).as_slice() {
         [Event::PreemptionRefused { reason, .. }] => reason.clone(),
         events => panic!("{events:#?}"),
@@ -38,12 +38,12 @@ fn borrowed() -> (World, [RunId; 2], RunId) {
     ];
     world.plan_and_place();
     let owner = world.submit_for("nlp", gpus(1));
-    world.now_us += LONG_US;
+    world.now_us += HOUR_US;
     (world, borrowers, owner)
 }
 
 #[test]
-fn what_is_borrowed_is_recorded_and_goes_back_to_its_owner() {
+fn borrowed_gpus_are_recorded_and_reclaimed() {
     let (mut world, [first, _], owner) = borrowed();
     assert_eq!(world.attempt(first).borrowed_milli, 1_000);
     let command = preempt(&world, first, owner);
@@ -59,7 +59,7 @@ fn what_is_borrowed_is_recorded_and_goes_back_to_its_owner() {
 }
 
 #[test]
-fn a_preempted_run_waits_again_at_its_old_place_whatever_its_exit_says() {
+fn preempted_run_keeps_queue_position() {
     for kind in [
         EndKind::Stopped,
         EndKind::Exited { code: 143 },
@@ -78,7 +78,7 @@ fn a_preempted_run_waits_again_at_its_old_place_whatever_its_exit_says() {
 }
 
 #[test]
-fn a_run_that_finished_in_its_grace_has_succeeded() {
+fn run_finishing_within_grace_period_succeeds() {
     let (mut world, [first, _], owner) = borrowed();
     let command = preempt(&world, first, owner);
     world.accept(command);
@@ -87,25 +87,25 @@ fn a_run_that_finished_in_its_grace_has_succeeded() {
 }
 
 #[test]
-fn nobody_is_taken_below_what_stopping_leaves_above_the_quota() {
+fn reclaim_does_not_push_tenant_below_quota() {
     let (mut world, [first, second], owner) = borrowed();
     world.quota("guests", 1, None, None);
     let command = preempt(&world, first, owner);
     world.accept(command);
     assert_eq!(
-        refused(&mut world, second, owner),
+        rejection_reason(&mut world, second, owner),
         format!("{owner} may not take from {second}"),
         "what is stopping is as good as given back"
     );
 }
 
 #[test]
-fn a_run_is_left_alone_for_its_first_while() {
+fn run_is_not_preempted_before_minimum_run_time() {
     let (mut world, [first, _], owner) = borrowed();
     let minimum_us = world.state.policy().minimum_run_ms * 1000;
-    world.now_us -= LONG_US;
+    world.now_us -= HOUR_US;
     assert_eq!(
-        refused(&mut world, first, owner),
+        rejection_reason(&mut world, first, owner),
         format!("{first} has not run for its first 30 s")
     );
     world.now_us += minimum_us;
@@ -114,7 +114,7 @@ fn a_run_is_left_alone_for_its_first_while() {
 }
 
 #[test]
-fn within_a_tenant_only_a_higher_priority_takes() {
+fn preemption_within_tenant_requires_higher_priority() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let spec = |priority| WorkloadSpec {
         priority,
@@ -122,10 +122,10 @@ fn within_a_tenant_only_a_higher_priority_takes() {
     };
     let holder = world.submit(spec(0));
     world.plan_and_place();
-    world.now_us += LONG_US;
+    world.now_us += HOUR_US;
     let (equal, higher) = (world.submit(spec(0)), world.submit(spec(1)));
     assert_eq!(
-        refused(&mut world, holder, equal),
+        rejection_reason(&mut world, holder, equal),
         format!("{equal} may not take from {holder}")
     );
     let command = preempt(&world, holder, higher);
@@ -137,24 +137,24 @@ fn within_a_tenant_only_a_higher_priority_takes() {
 }
 
 #[test]
-fn stale_and_wrong_preemptions_are_refused_one_by_one() {
+fn rejects_stale_and_invalid_preemptions_individually() {
     let (mut world, [first, second], owner) = borrowed();
-    let unstoppable = WorkloadSpec {
+    let non_preemptible = WorkloadSpec {
         preemptible: false,
         ..gpus(0)
     };
-    let safe = world.submit_for("guests", unstoppable);
+    let safe = world.submit_for("guests", non_preemptible);
     world.plan_and_place();
-    world.now_us += LONG_US;
-    let stranger = RunId(99);
+    world.now_us += HOUR_US;
+    let unknown = RunId(99);
     let table = [
-        (stranger, owner, "run-99 does not exist"),
-        (first, stranger, "run-99 does not exist"),
+        (unknown, owner, "run-99 does not exist"),
+        (first, unknown, "run-99 does not exist"),
         (first, second, "run-2 does not wait"),
         (owner, owner, "attempt 0 of run-3 is not alive"),
         (safe, owner, "run-3 may not take from run-4"),
     ];
-    for (run, claimant, expected) in table {
+    for (run, preemptor, expected) in table {
         let attempt = world
             .state
             .runs()
@@ -163,7 +163,7 @@ fn stale_and_wrong_preemptions_are_refused_one_by_one() {
         let preemption = Preemption {
             run,
             attempt,
-            claimant,
+            claimant: preemptor,
             moves_to: None,
         };
         let events = world.apply(Command::Preempt(commands::Preempt {
@@ -199,7 +199,7 @@ fn stale_and_wrong_preemptions_are_refused_one_by_one() {
 }
 
 #[test]
-fn what_would_borrow_and_may_not_be_preempted_is_never_placed() {
+fn non_preemptible_run_cannot_borrow() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 1, None, None);
     let spec = WorkloadSpec {
@@ -213,19 +213,19 @@ fn what_would_borrow_and_may_not_be_preempted_is_never_placed() {
         world.try_place(placement(second, 1, &[("node-1", &[1])])),
         Err("it would borrow, and may not be preempted".to_owned())
     );
-    let refusal = world.refuse(submit(WorkloadSpec {
+    let rejection = world.reject(submit(WorkloadSpec {
         tenant: Some(tenant_name("nlp")),
         preemptible: false,
         ..gpus(2)
     }));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "2 GPUs are asked for, tenant nlp has a quota of 1 in pool default, and a run that may not be preempted borrows nothing"
     );
 }
 
 #[test]
-fn quota_that_is_not_lent_is_kept_when_a_plan_is_applied_too() {
+fn apply_enforces_lending_limit() {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
     world.quota("nlp", 1, None, Some(0));
     let (first, second) = (

@@ -5,14 +5,14 @@ use coordinator_core::placement::Placement;
 use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{Exception, MemberPhase, RunId, WorkloadSpec};
+use platform_spec::{Exception, RankPhase, RunId, WorkloadSpec};
 
 fn two_nodes() -> World {
     World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G,T4-16G")])
 }
 
 #[test]
-fn a_placement_gives_named_devices_in_a_new_epoch() {
+fn placement_grants_devices_in_new_epoch() {
     let mut world = two_nodes();
     let first = world.submit(gpus(1));
     let second = world.submit(gang(2));
@@ -25,7 +25,7 @@ fn a_placement_gives_named_devices_in_a_new_epoch() {
     assert_eq!(grant.device, device("node-2", 0));
     assert_eq!((grant.share_milli, grant.memory_mib), (1_000, 81_920));
     assert_eq!(grant.price_per_gpu_hour_micro, 2_500_000);
-    assert_eq!(attempt.members[1].phase, MemberPhase::Assigned);
+    assert_eq!(attempt.members[1].phase, RankPhase::Assigned);
     let used = world
         .state
         .used_milli(&tenant_name("default"), &pool_name("default"));
@@ -33,7 +33,7 @@ fn a_placement_gives_named_devices_in_a_new_epoch() {
 }
 
 #[test]
-fn a_gang_in_containers_has_a_network_of_its_own_where_each_of_its_nodes_can_lay_it() {
+fn container_gang_gets_private_network_if_all_nodes_support_it() {
     let mut world = World::new();
     for (number, address) in (1..).zip(["10.0.0.1", "10.0.0.2", "10.0.0.2", "none"]) {
         let mut node = describe(&format!("node-{number}"), "default", "8xA100-80G");
@@ -41,24 +41,34 @@ fn a_gang_in_containers_has_a_network_of_its_own_where_each_of_its_nodes_can_lay
         node.runtimes.insert("docker".to_owned());
         world.join(node);
     }
-    let contained = |spec| WorkloadSpec {
+    let in_container = |spec| WorkloadSpec {
         image: Some("trainer:1".to_owned()),
         ..spec
     };
     let (pair, own) = (["node-2", "node-1"], ["10.0.0.2", "10.0.0.1"]);
     let one_machine = ["node-1", "node-2", "node-3"];
     let table: [(_, _, &[&str], &[&str]); 5] = [
-        ("they can", contained(gang(2)), &pair, &own),
+        ("they can", in_container(gang(2)), &pair, &own),
         ("no containers", gang(2), &pair, &[]),
-        ("alone", contained(gpus(1)), &pair[..1], &[]),
-        ("two on one machine", contained(gang(3)), &one_machine, &[]),
-        ("one cannot", contained(gang(2)), &["node-1", "node-4"], &[]),
+        ("alone", in_container(gpus(1)), &pair[..1], &[]),
+        (
+            "two on one machine",
+            in_container(gang(3)),
+            &one_machine,
+            &[],
+        ),
+        (
+            "one cannot",
+            in_container(gang(2)),
+            &["node-1", "node-4"],
+            &[],
+        ),
     ];
     let addresses = |world: &mut World, device, spec, nodes: &[&str]| {
         let run = world.submit(spec);
         let devices = [device];
-        let members: Vec<_> = nodes.iter().map(|node| (*node, &devices[..])).collect();
-        world.place_on(run, &members);
+        let ranks: Vec<_> = nodes.iter().map(|node| (*node, &devices[..])).collect();
+        world.place_on(run, &ranks);
         let addresses = world.attempt(run).gang_addresses.iter();
         addresses.map(ToString::to_string).collect::<Vec<_>>()
     };
@@ -74,12 +84,12 @@ fn a_gang_in_containers_has_a_network_of_its_own_where_each_of_its_nodes_can_lay
         exception: Exception::HostNetwork,
         reason: Some("each percent of speed counts".to_owned()),
     }));
-    let shared = addresses(&mut world, 7, contained(gang(2)), &pair);
+    let shared = addresses(&mut world, 7, in_container(gang(2)), &pair);
     assert!(shared.is_empty(), "{shared:?}");
 }
 
 #[test]
-fn wrong_and_stale_placements_are_refused_one_by_one() {
+fn rejects_stale_and_invalid_placements_individually() {
     let mut world = two_nodes();
     let mut other = describe("node-3", "other", "A100-80G");
     other.cpu_milli = 1;
@@ -165,7 +175,7 @@ fn wrong_and_stale_placements_are_refused_one_by_one() {
 }
 
 #[test]
-fn a_refused_item_does_not_hold_up_the_others_of_its_plan() {
+fn rejected_placement_does_not_block_rest_of_plan() {
     let mut world = two_nodes();
     let (first, second, third) = (
         world.submit(gpus(2)),
@@ -192,12 +202,12 @@ fn a_refused_item_does_not_hold_up_the_others_of_its_plan() {
 }
 
 #[test]
-fn only_ready_nodes_take_runs() {
-    for withdrawal in ["cordon", "drain", "lose"] {
+fn only_ready_nodes_accept_runs() {
+    for action in ["cordon", "drain", "lose"] {
         let mut world = two_nodes();
         let run = world.submit(gpus(1));
         let (node, reason) = (node_name("node-1"), "a test".to_owned());
-        world.accept(match withdrawal {
+        world.accept(match action {
             "cordon" => Command::Cordon(commands::Cordon { node, reason }),
             "drain" => Command::Drain(commands::Drain {
                 node,
@@ -209,16 +219,16 @@ fn only_ready_nodes_take_runs() {
                 silent_since_us: None,
             }),
         });
-        let refused = world.try_place(placement(run, 1, &[("node-1", &[0])]));
+        let result = world.try_place(placement(run, 1, &[("node-1", &[0])]));
         assert!(
-            refused.is_err_and(|reason| reason.contains("does not take runs")),
-            "{withdrawal}"
+            result.is_err_and(|reason| reason.contains("does not take runs")),
+            "{action}"
         );
     }
 }
 
 #[test]
-fn a_quota_holds_between_plan_and_apply() {
+fn apply_enforces_tenant_limit() {
     let mut world = two_nodes();
     let (first, second) = (world.submit(gpus(1)), world.submit(gpus(1)));
     let quota = |gpu_milli: Option<u64>| {
@@ -233,9 +243,9 @@ fn a_quota_holds_between_plan_and_apply() {
     };
     world.accept(quota(Some(1_999)));
     world.place_on(first, &[("node-1", &[0])]);
-    let refused = world.try_place(placement(second, 1, &[("node-1", &[1])]));
+    let result = world.try_place(placement(second, 1, &[("node-1", &[1])]));
     assert_eq!(
-        refused,
+        result,
         Err("tenant default holds 1 of its limit of 1.999 GPUs".to_owned())
     );
     world.end(first, 0, EndKind::Exited { code: 0 });
@@ -249,7 +259,7 @@ fn a_quota_holds_between_plan_and_apply() {
 }
 
 #[test]
-fn shares_and_memory_of_one_device_add_up() {
+fn shares_and_memory_cannot_exceed_device_capacity() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.set_policy(|policy| policy.gpu_memory_reserve_mib = 0);
     let runs: Vec<_> = (0..3).map(|_| world.submit(share(400))).collect();
@@ -276,7 +286,7 @@ fn shares_and_memory_of_one_device_add_up() {
 }
 
 #[test]
-fn reserved_cpu_and_memory_are_held_and_given_back() {
+fn reserves_and_releases_cpu_and_memory() {
     let mut world = World::with_nodes(&[("node-1", "")]);
     let half = WorkloadSpec {
         gpus: Some(0),
@@ -286,8 +296,8 @@ fn reserved_cpu_and_memory_are_held_and_given_back() {
     };
     let (first, second) = (world.submit(half.clone()), world.submit(half));
     world.place_on(first, &[("node-1", &[])]);
-    let refused = world.try_place(placement(second, 1, &[("node-1", &[])]));
-    assert_eq!(refused, Err("node node-1: CPU exhausted".to_owned()));
+    let result = world.try_place(placement(second, 1, &[("node-1", &[])]));
+    assert_eq!(result, Err("node node-1: CPU exhausted".to_owned()));
     world.end(first, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.state.nodes()["node-1"].memory_reserved_mib, 0);
     world.place_on(second, &[("node-1", &[])]);

@@ -1,6 +1,6 @@
 //! In what order a tenant's runs wait, and that none of them waits for ever.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{self, EndKind, StopReason};
 use coordinator_core::state::State;
@@ -26,13 +26,13 @@ fn waiting(world: &World) -> Vec<RunId> {
 }
 
 /// One GPU, on which runs of these names have each taken so long, three times.
-fn known(durations: &[(&str, u64)]) -> World {
+fn with_history(durations: &[(&str, u64)]) -> World {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
-    for (name, took_us) in durations {
+    for (name, duration_us) in durations {
         for _ in 0..3 {
             let run = world.submit(named(name));
             world.plan_and_place();
-            world.now_us += took_us;
+            world.now_us += duration_us;
             world.end(run, 0, EndKind::Exited { code: 0 });
         }
     }
@@ -40,8 +40,8 @@ fn known(durations: &[(&str, u64)]) -> World {
 }
 
 #[test]
-fn the_shortest_predicted_goes_first_and_the_unknown_last() {
-    let mut world = known(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
+fn orders_by_predicted_duration_with_unknown_last() {
+    let mut world = with_history(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
     world.order(PoolOrder::ShortestPredicted, None);
     let bob = |spec| {
         Command::Submit(commands::Submit {
@@ -76,7 +76,7 @@ fn the_shortest_predicted_goes_first_and_the_unknown_last() {
         reasons(unknown)
     );
     assert_eq!(
-        world.state.would_wait_behind(
+        world.state.runs_ahead_if_submitted(
             &WorkloadSpec {
                 pool: Some(pool_name("default")),
                 ..named("short")
@@ -90,7 +90,7 @@ fn the_shortest_predicted_goes_first_and_the_unknown_last() {
 }
 
 #[test]
-fn what_failed_tells_nothing_and_what_ran_out_of_time_does() {
+fn prediction_uses_timeouts_but_ignores_failures() {
     for (kind, predicted_ms) in [
         (EndKind::Exited { code: 1 }, None),
         (EndKind::OutOfMemory, None),
@@ -110,7 +110,7 @@ fn what_failed_tells_nothing_and_what_ran_out_of_time_does() {
 }
 
 #[test]
-fn whoever_has_had_the_least_gpu_time_goes_first_and_keeps_its_old_place_in_its_level() {
+fn least_attained_orders_by_level_then_submission() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, None);
     let [old, fresh, later] = [0; 3].map(|_| world.submit(gpus(1)));
@@ -152,8 +152,8 @@ fn whoever_has_had_the_least_gpu_time_goes_first_and_keeps_its_old_place_in_its_
 }
 
 #[test]
-fn a_run_that_has_waited_for_the_age_bound_goes_first_whatever_the_order() {
-    let mut world = known(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
+fn run_past_age_bound_moves_to_front() {
+    let mut world = with_history(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
     world.order(PoolOrder::ShortestPredicted, Some(2 * 3_600_000));
     let long = world.submit(named("long"));
     world.now_us += 2 * HOUR_US - 1;
@@ -175,7 +175,7 @@ fn a_run_that_has_waited_for_the_age_bound_goes_first_whatever_the_order() {
 }
 
 #[test]
-fn time_in_which_a_run_held_its_devices_is_no_waiting() {
+fn running_time_does_not_count_toward_age_bound() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.order(PoolOrder::LeastAttained, Some(3_600_000));
     let old = world.submit(gpus(1));
@@ -190,8 +190,8 @@ fn time_in_which_a_run_held_its_devices_is_no_waiting() {
 }
 
 #[test]
-fn a_change_of_the_order_holds_at_once_for_those_that_wait() {
-    let mut world = known(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
+fn order_change_reorders_queued_runs() {
+    let mut world = with_history(&[("long", 5 * HOUR_US), ("short", HOUR_US)]);
     let long = world.submit(named("long"));
     let short = world.submit(named("short"));
     for (order, expected) in [
@@ -207,20 +207,20 @@ fn a_change_of_the_order_holds_at_once_for_those_that_wait() {
         Some("description=None order=least-attained".to_owned())
     );
     for bound_ms in [0, 999, 366 * 24 * 3_600_000] {
-        let refusal = world.refuse(Command::SetPool(commands::SetPool {
+        let rejection = world.reject(Command::SetPool(commands::SetPool {
             pool: pool_name("default"),
             description: None,
             order: None,
             age_bound_ms: Some(bound_ms),
             must_exist: Some(true),
         }));
-        assert_eq!(refusal.kind, RefusalKind::Invalid);
-        assert_eq!(refusal.allowed.as_deref(), Some("1 s to 365 d"));
+        assert_eq!(rejection.kind, RejectionKind::Invalid);
+        assert_eq!(rejection.allowed.as_deref(), Some("1 s to 365 d"));
     }
 }
 
 #[test]
-fn a_pool_and_a_state_written_before_there_was_an_order_are_read_as_first_come() {
+fn legacy_pool_defaults_to_fifo() {
     #[derive(serde::Serialize)]
     struct OldPool {
         name: &'static str,
@@ -239,8 +239,8 @@ fn a_pool_and_a_state_written_before_there_was_an_order_are_read_as_first_come()
     world.submit(gpus(1));
     let stored = rmp_serde::to_vec_named(&world.state).expect("a state encodes");
     assert!(!stored.windows(7).any(|bytes| bytes == b"history"));
-    let read: State = rmp_serde::from_slice(&stored).expect("a state reads");
-    assert_eq!(read, world.state);
+    let decoded: State = rmp_serde::from_slice(&stored).expect("a state reads");
+    assert_eq!(decoded, world.state);
 }
 
 #[derive(Debug, Clone)]
@@ -272,7 +272,7 @@ proptest! {
     /// checks after each step), and whoever has waited for the bound is passed by no other of its
     /// priority that has not.
     #[test]
-    fn nobody_is_passed_by_after_the_age_bound(steps in steps()) {
+    fn overdue_runs_are_never_overtaken(steps in steps()) {
         let mut world = World::with_nodes(&[("node-1", "2xA100-80G")]);
         for step in steps {
             match step {

@@ -4,13 +4,13 @@ use coordinator_core::commands::Command;
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
 use coordinator_core::state::{Event, State};
 use coordinator_fixtures::*;
-use coordinator_scheduler::explain::{Tier, explain, held};
+use coordinator_scheduler::explain::{WaitKind, explain, held};
 use coordinator_scheduler::plan;
-use platform_spec::{MemberPhase, WorkloadSpec};
+use platform_spec::{RankPhase, WorkloadSpec};
 
 const SECOND_US: u64 = 1_000_000;
 
-fn retried(retries: u32) -> WorkloadSpec {
+fn with_retries(retries: u32) -> WorkloadSpec {
     WorkloadSpec { retries, ..gpus(1) }
 }
 
@@ -26,9 +26,9 @@ fn world() -> World {
 }
 
 #[test]
-fn a_failed_run_waits_longer_each_time_and_is_not_placed_before() {
+fn retries_back_off_exponentially() {
     let mut world = world();
-    let run = world.submit(retried(3));
+    let run = world.submit(with_retries(3));
     for (attempt, wait_s) in [(1, 5), (2, 10), (3, 20)] {
         world.place_on(run, &[("node-1", &[0])]);
         world.end(run, 0, EndKind::Exited { code: 1 });
@@ -38,7 +38,7 @@ fn a_failed_run_waits_longer_each_time_and_is_not_placed_before() {
         world.now_us = until_us - 1;
         let planned = plan(&world.state, world.now_us);
         assert!(planned.placements.is_empty());
-        assert_eq!(planned.again_at_us, Some(until_us));
+        assert_eq!(planned.replan_at_us, Some(until_us));
         assert_eq!(
             world.try_place(placement(run, attempt + 1, &[("node-1", &[0])])),
             Err("the run is held until it is tried again".to_owned())
@@ -53,9 +53,9 @@ fn a_failed_run_waits_longer_each_time_and_is_not_placed_before() {
 }
 
 #[test]
-fn the_time_alone_lets_a_held_run_into_its_line_whatever_entry_brings_it() {
+fn held_run_is_requeued_when_backoff_expires() {
     let mut world = world();
-    let run = world.submit(retried(1));
+    let run = world.submit(with_retries(1));
     world.place_on(run, &[("node-1", &[0])]);
     world.end(run, 0, EndKind::OutOfMemory);
     assert_eq!(world.plan_and_place(), []);
@@ -69,14 +69,14 @@ fn the_time_alone_lets_a_held_run_into_its_line_whatever_entry_brings_it() {
 }
 
 #[test]
-fn what_the_platform_lost_is_tried_again_at_once() {
+fn infrastructure_failures_retry_without_backoff() {
     for kind in [
         EndKind::Lost,
         EndKind::Fenced,
         EndKind::LaunchFailed { node_fault: true },
     ] {
         let mut world = world();
-        let run = world.submit(retried(1));
+        let run = world.submit(with_retries(1));
         world.place_on(run, &[("node-1", &[0])]);
         world.end(run, 0, kind);
         assert_eq!(world.plan_and_place(), [run]);
@@ -84,25 +84,25 @@ fn what_the_platform_lost_is_tried_again_at_once() {
 }
 
 #[test]
-fn a_wait_of_nothing_tries_again_at_once() {
+fn zero_backoff_retries_immediately() {
     let mut world = world();
     world.set_policy(|policy| policy.retry.first_wait_ms = 0);
-    let run = world.submit(retried(1));
+    let run = world.submit(with_retries(1));
     world.place_on(run, &[("node-1", &[0])]);
     world.end(run, 0, EndKind::Exited { code: 1 });
     assert_eq!(world.plan_and_place(), [run]);
 }
 
 #[test]
-fn a_held_run_says_when_it_is_tried_again_which_attempt_that_is_and_why() {
+fn explain_reports_retry_time_attempt_and_cause() {
     let mut world = world();
-    let run = world.submit(retried(3));
+    let run = world.submit(with_retries(3));
     world.place_on(run, &[("node-1", &[0])]);
     world.end(run, 0, EndKind::Lost);
     world.place_on(run, &[("node-1", &[0])]);
     world.end(run, 0, EndKind::Exited { code: 1 });
     let waiting = explain(&world.state, world.run(run));
-    assert_eq!(waiting.tier, Tier::Held);
+    assert_eq!(waiting.tier, WaitKind::Held);
     assert_eq!(
         waiting.summary,
         "held: tries again in 5 s, attempt 3 of 5, because attempt 2 exited with 1: as the node says"
@@ -110,15 +110,18 @@ fn a_held_run_says_when_it_is_tried_again_which_attempt_that_is_and_why() {
     let later = world.now_us + 3 * SECOND_US + 1;
     let waiting = held(&world.state, world.run(run), later).expect("held");
     assert!(waiting.summary.contains("in 2 s"), "{}", waiting.summary);
-    world.wait_out(run);
+    world.skip_backoff(run);
     assert_eq!(held(&world.state, world.run(run), later), None);
-    assert_eq!(explain(&world.state, world.run(run)).tier, Tier::NextPlan);
+    assert_eq!(
+        explain(&world.state, world.run(run)).tier,
+        WaitKind::NextPlan
+    );
 }
 
 #[test]
-fn a_held_run_can_be_cancelled_and_leaves_nothing_behind() {
+fn cancelling_held_run_clears_its_timer() {
     let mut world = world();
-    let run = world.submit(retried(1));
+    let run = world.submit(with_retries(1));
     world.place_on(run, &[("node-1", &[0])]);
     world.end(run, 0, EndKind::Exited { code: 1 });
     world.cancel(run);
@@ -127,20 +130,20 @@ fn a_held_run_can_be_cancelled_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn held_runs_and_deadlines_are_made_anew_from_a_snapshot() {
+fn timers_are_rebuilt_from_snapshot() {
     let mut world = world();
-    let run = world.submit(retried(1));
+    let run = world.submit(with_retries(1));
     world.place_on(run, &[("node-1", &[0])]);
     world.end(run, 0, EndKind::Exited { code: 1 });
     world.submit(starts_within(60_000));
     let bytes = rmp_serde::to_vec_named(&world.state).expect("it encodes");
-    let read: State = rmp_serde::from_slice(&bytes).expect("it decodes");
-    assert_eq!(read, world.state);
-    assert_eq!(read.next_due_us(), world.run(run).held_until_us);
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("it decodes");
+    assert_eq!(decoded, world.state);
+    assert_eq!(decoded.next_due_us(), world.run(run).held_until_us);
 }
 
 #[test]
-fn a_run_that_did_not_start_in_time_ends_and_says_so() {
+fn missed_start_deadline_cancels_run_with_reason() {
     let mut world = world();
     let holder = world.submit(gpus(1));
     world.place_on(holder, &[("node-1", &[0])]);
@@ -167,7 +170,7 @@ fn a_run_that_did_not_start_in_time_ends_and_says_so() {
 }
 
 #[test]
-fn a_run_that_was_placed_in_time_is_left_alone_and_ends_only_if_it_waits_again_unstarted() {
+fn start_deadline_applies_only_to_queued_runs_that_never_started() {
     let mut world = world();
     let run = world.submit(starts_within(60_000));
     world.place_on(run, &[("node-1", &[0])]);
@@ -182,7 +185,7 @@ fn a_run_that_was_placed_in_time_is_left_alone_and_ends_only_if_it_waits_again_u
 
     let run = world.submit(starts_within(60_000));
     world.place_on(run, &[("node-1", &[0])]);
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     world.now_us += 61 * SECOND_US;
     world.end(run, 0, EndKind::Lost);
     assert_eq!(world.accept(Command::Tick), []);

@@ -1,6 +1,6 @@
 //! The tenant tree and its lines: what is refused, what is counted where.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands;
 use coordinator_core::commands::{Command, ParentChange, QuotaChange};
 use coordinator_core::runs::EndKind;
@@ -14,7 +14,7 @@ fn under(tenant: &str, parent: &str) -> Command {
     })
 }
 
-fn weigh(tenant: &str, weight: u32) -> Command {
+fn set_weight(tenant: &str, weight: u32) -> Command {
     Command::SetTenant(commands::SetTenant {
         tenant: tenant_name(tenant),
         parent: ParentChange::Keep,
@@ -34,27 +34,27 @@ fn company() -> World {
 }
 
 #[test]
-fn a_tree_that_would_be_a_circle_is_refused_with_the_circle() {
+fn rejects_cycle_in_tenant_hierarchy() {
     let mut world = company();
-    let refusal = world.refuse(under("research", "nlp"));
-    assert_eq!(refusal.kind, RefusalKind::Refused);
+    let rejection = world.reject(under("research", "nlp"));
+    assert_eq!(rejection.kind, RejectionKind::Refused);
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "tenant research cannot be under nlp: the tree would be a circle, research under nlp under research"
     );
-    world.refuse(under("nlp", "nlp"));
+    world.reject(under("nlp", "nlp"));
     assert_eq!(
-        world.refuse(under("nlp", "nobody")).kind,
-        RefusalKind::NotFound
+        world.reject(under("nlp", "nobody")).kind,
+        RejectionKind::NotFound
     );
     assert_eq!(
-        world.refuse(under("nobody", "nlp")).kind,
-        RefusalKind::NotFound
+        world.reject(under("nobody", "nlp")).kind,
+        RejectionKind::NotFound
     );
 }
 
 #[test]
-fn a_tree_is_as_deep_as_a_company_and_no_deeper() {
+fn limits_tenant_hierarchy_depth() {
     let mut world = World::new();
     for level in 0..7 {
         world.tenant(&format!("level-{level}"));
@@ -65,28 +65,28 @@ fn a_tree_is_as_deep_as_a_company_and_no_deeper() {
             &format!("level-{}", level - 1),
         ));
     }
-    let refusal = world.refuse(under("level-0", "level-6"));
+    let rejection = world.reject(under("level-0", "level-6"));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "tenant level-0 under level-6 makes a tree of 7 levels"
     );
 }
 
 #[test]
-fn weights_are_small_whole_numbers() {
+fn rejects_out_of_range_weight() {
     let mut world = company();
     for weight in [0, 1_001, u32::MAX] {
         assert_eq!(
-            world.refuse(weigh("nlp", weight)).kind,
-            RefusalKind::Invalid
+            world.reject(set_weight("nlp", weight)).kind,
+            RejectionKind::Invalid
         );
     }
-    world.accept(weigh("nlp", 3));
+    world.accept(set_weight("nlp", 3));
     assert_eq!(world.state.tenants()[&tenant_name("nlp")].weight, 3);
 }
 
 #[test]
-fn what_is_guaranteed_fits_into_the_pool_and_into_the_line_above() {
+fn quota_must_fit_pool_and_parent_quota() {
     let mut world = company();
     world.quota("research", 10, None, None);
     let table = [
@@ -102,29 +102,29 @@ fn what_is_guaranteed_fits_into_the_pool_and_into_the_line_above() {
         ),
     ];
     for (change, message, allowed) in table {
-        let refusal = world.refuse(Command::SetQuota(change));
-        assert_eq!(refusal.message, message);
-        assert_eq!(refusal.allowed.as_deref(), Some(allowed));
+        let rejection = world.reject(Command::SetQuota(change));
+        assert_eq!(rejection.message, message);
+        assert_eq!(rejection.allowed.as_deref(), Some(allowed));
     }
     world.quota("nlp", 6, None, None);
     world.quota("vision", 4, None, None);
-    world.refuse(Command::SetQuota(quota("vision", 5, None, None)));
-    let refusal = world.refuse(Command::SetQuota(quota("research", 9, None, None)));
+    world.reject(Command::SetQuota(quota("vision", 5, None, None)));
+    let rejection = world.reject(Command::SetQuota(quota("research", 9, None, None)));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "a quota of 9 GPUs for research is less than the 10 guaranteed below it in pool default"
     );
     // A tenant that moves takes its guarantee along.
     world.quota("guests", 1, None, None);
-    let refusal = world.refuse(under("guests", "research"));
+    let rejection = world.reject(under("guests", "research"));
     assert!(
-        refusal.message.contains("does not fit into the 10"),
-        "{refusal:?}"
+        rejection.message.contains("does not fit into the 10"),
+        "{rejection:?}"
     );
 }
 
 #[test]
-fn a_tenant_that_moves_takes_its_guarantee_along_with_all_below_it() {
+fn moving_tenant_validates_quotas_of_its_subtree() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for tenant in ["department", "team", "group", "company"] {
         world.tenant(tenant);
@@ -142,9 +142,9 @@ fn a_tenant_that_moves_takes_its_guarantee_along_with_all_below_it() {
         })
     };
     for tenant in ["group", "team", "department"] {
-        let refusal = world.refuse(top(tenant));
+        let rejection = world.reject(top(tenant));
         assert_eq!(
-            refusal.message,
+            rejection.message,
             format!(
                 "a quota of 6 GPUs for {tenant} is more than pool default can guarantee: it has 8, and 8 are guaranteed to others"
             )
@@ -156,23 +156,23 @@ fn a_tenant_that_moves_takes_its_guarantee_along_with_all_below_it() {
     world.tenant("below");
     world.accept(under("below", "elsewhere"));
     // The nearest line above counts, not that of the parent alone.
-    let refusal = world.refuse(under("team", "below"));
+    let rejection = world.reject(under("team", "below"));
     assert!(
-        refusal
+        rejection
             .message
             .contains("does not fit into the 2 of elsewhere"),
-        "{refusal:?}"
+        "{rejection:?}"
     );
 }
 
 #[test]
-fn a_pool_that_no_node_has_joined_may_be_divided_beforehand() {
+fn allows_quota_in_pool_without_nodes() {
     let mut world = World::new();
     world.quota("nlp", 64, Some(96), Some(32));
 }
 
 #[test]
-fn lines_that_could_never_be_kept_are_refused() {
+fn rejects_inconsistent_quota_settings() {
     let mut world = company();
     let base = quota("nlp", 4, None, None);
     let table: &[(QuotaChange, &str)] = &[
@@ -207,14 +207,14 @@ fn lines_that_could_never_be_kept_are_refused() {
         ),
     ];
     for (change, message) in table {
-        let refusal = world.refuse(Command::SetQuota(change.clone()));
-        assert_eq!(refusal.message, *message);
-        assert_eq!(refusal.kind, RefusalKind::Invalid);
+        let rejection = world.reject(Command::SetQuota(change.clone()));
+        assert_eq!(rejection.message, *message);
+        assert_eq!(rejection.kind, RejectionKind::Invalid);
     }
 }
 
 #[test]
-fn what_a_tenant_holds_counts_for_all_above_it_and_moves_with_it() {
+fn usage_rolls_up_to_ancestors_and_moves_with_tenant() {
     let mut world = company();
     let run = world.submit_for("nlp", gpus(2));
     world.place_on(run, &[("node-1", &[0, 1])]);
@@ -236,7 +236,7 @@ fn what_a_tenant_holds_counts_for_all_above_it_and_moves_with_it() {
 }
 
 #[test]
-fn a_quota_set_below_what_is_held_stops_nothing_by_itself() {
+fn lowering_quota_below_usage_does_not_preempt() {
     let mut world = company();
     let run = world.submit_for("nlp", gpus(4));
     world.plan_and_place();

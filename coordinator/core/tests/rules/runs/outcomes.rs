@@ -1,12 +1,12 @@
 //! How attempts and runs end: whose fault it was decides who pays for it.
 
-use coordinator_admission::RefusalKind;
+use coordinator_admission::RejectionKind;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::placement::RecordingRight;
 use coordinator_core::runs::{EndKind, RunOutcome, RunPhase, StopReason};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{Epoch, MemberPhase, RunId, WorkloadSpec};
+use platform_spec::{Epoch, RankPhase, RunId, WorkloadSpec};
 
 fn world() -> World {
     World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")])
@@ -19,7 +19,7 @@ fn active(world: &mut World, spec: WorkloadSpec) -> RunId {
 }
 
 #[test]
-fn each_end_of_a_single_member_has_its_verdict() {
+fn maps_each_end_kind_to_run_outcome() {
     use EndKind::*;
     let table = [
         (Exited { code: 0 }, Some(RunOutcome::Succeeded), 0, 0),
@@ -49,13 +49,13 @@ fn each_end_of_a_single_member_has_its_verdict() {
             (failures, losses),
             "{kind:?}"
         );
-        let told = world.attempt(run).end.clone().expect("an end");
-        assert_eq!(told.kind, kind);
+        let recorded = world.attempt(run).end.clone().expect("an end");
+        assert_eq!(recorded.kind, kind);
     }
 }
 
 #[test]
-fn retries_are_spent_by_the_users_failures_and_by_nothing_else() {
+fn only_user_failures_consume_retries() {
     let mut world = world();
     let run = active(
         &mut world,
@@ -77,7 +77,7 @@ fn retries_are_spent_by_the_users_failures_and_by_nothing_else() {
             again: true,
             warnings: vec![]
         }));
-        world.wait_out(run);
+        world.skip_backoff(run);
         assert_eq!(world.plan_and_place(), [run]);
     }
     assert_eq!((world.run(run).failures, world.run(run).losses), (2, 3));
@@ -87,7 +87,7 @@ fn retries_are_spent_by_the_users_failures_and_by_nothing_else() {
 }
 
 #[test]
-fn losses_end_a_run_at_their_bound() {
+fn run_fails_after_too_many_lost_attempts() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     for _ in 0..10 {
@@ -100,7 +100,7 @@ fn losses_end_a_run_at_their_bound() {
 }
 
 #[test]
-fn a_failed_member_stops_the_rest_of_its_gang() {
+fn failed_rank_stops_rest_of_gang() {
     let mut world = world();
     let run = active(&mut world, gang(2));
     let events = world.end(run, 1, EndKind::Exited { code: 1 });
@@ -121,7 +121,7 @@ fn a_failed_member_stops_the_rest_of_its_gang() {
 }
 
 #[test]
-fn a_gang_succeeds_when_all_its_members_do() {
+fn gang_succeeds_when_all_ranks_succeed() {
     let mut world = world();
     let run = active(&mut world, gang(2));
     assert!(
@@ -134,7 +134,7 @@ fn a_gang_succeeds_when_all_its_members_do() {
 }
 
 #[test]
-fn members_that_crash_because_a_peer_was_lost_are_not_the_users_failures() {
+fn crash_caused_by_lost_peer_is_not_user_failure() {
     // The crash is often known before the loss: connections break at once, leases end later.
     for crash_first in [true, false] {
         let mut world = world();
@@ -163,7 +163,7 @@ fn members_that_crash_because_a_peer_was_lost_are_not_the_users_failures() {
 }
 
 #[test]
-fn a_queued_run_is_cancelled_at_once() {
+fn cancels_queued_run_immediately() {
     let mut world = world();
     let run = world.submit(gpus(1));
     assert_eq!(world.cancel(run), [Event::RunEnded { run }]);
@@ -175,7 +175,7 @@ fn a_queued_run_is_cancelled_at_once() {
 }
 
 #[test]
-fn an_active_run_is_cancelled_when_its_members_have_stopped() {
+fn active_run_is_cancelled_after_all_ranks_stop() {
     let mut world = world();
     let run = active(&mut world, gang(2));
     assert_eq!(world.cancel(run), [Event::RunStopping { run }]);
@@ -188,7 +188,7 @@ fn an_active_run_is_cancelled_when_its_members_have_stopped() {
 }
 
 #[test]
-fn a_cancelled_run_that_finished_first_has_succeeded_and_one_that_is_lost_stays_cancelled() {
+fn success_overrides_cancellation_but_loss_does_not() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     world.cancel(run);
@@ -201,23 +201,23 @@ fn a_cancelled_run_that_finished_first_has_succeeded_and_one_that_is_lost_stays_
 }
 
 #[test]
-fn an_ended_or_unknown_run_cannot_be_cancelled() {
+fn cannot_cancel_ended_or_unknown_run() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     world.end(run, 0, EndKind::Exited { code: 0 });
-    let refusal = world.refuse(Command::Cancel(commands::Cancel { run, reason: None }));
-    assert_eq!(refusal.kind, RefusalKind::Conflict);
-    assert_eq!(refusal.message, "run-1 has already ended");
-    let refusal = world.refuse(Command::Cancel(commands::Cancel {
+    let rejection = world.reject(Command::Cancel(commands::Cancel { run, reason: None }));
+    assert_eq!(rejection.kind, RejectionKind::Conflict);
+    assert_eq!(rejection.message, "run-1 has already ended");
+    let rejection = world.reject(Command::Cancel(commands::Cancel {
         run: RunId(9),
         reason: None,
     }));
-    assert_eq!(refusal.kind, RefusalKind::NotFound);
-    assert_eq!(refusal.message, "run-9 does not exist");
+    assert_eq!(rejection.kind, RejectionKind::NotFound);
+    assert_eq!(rejection.message, "run-9 does not exist");
 }
 
 #[test]
-fn a_drain_evicts_at_its_deadline_and_the_run_keeps_its_place() {
+fn drain_evicts_at_deadline_and_preserves_queue_position() {
     let mut world = world();
     let first = active(
         &mut world,
@@ -266,7 +266,7 @@ fn a_drain_evicts_at_its_deadline_and_the_run_keeps_its_place() {
 }
 
 #[test]
-fn a_drain_without_grace_evicts_at_once_and_success_still_counts() {
+fn drain_without_grace_evicts_immediately_but_accepts_success() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     let node = world.attempt(run).members[0].node.clone();
@@ -281,7 +281,7 @@ fn a_drain_without_grace_evicts_at_once_and_success_still_counts() {
 }
 
 #[test]
-fn a_users_cancel_outranks_an_eviction() {
+fn cancellation_takes_precedence_over_eviction() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
     let node = world.attempt(run).members[0].node.clone();
@@ -296,14 +296,14 @@ fn a_users_cancel_outranks_an_eviction() {
 }
 
 #[test]
-fn what_an_attempt_recorded_before_its_own_end_is_taken_after_the_next_has_begun() {
+fn accepts_late_records_from_superseded_attempt() {
     let mut world = world();
     let mut spec = gpus(1);
     spec.retries = 1;
     let run = active(&mut world, spec);
-    let (_, first) = world.report_of(run, 0, MemberPhase::Running);
+    let (_, first) = world.build_report(run, 0, RankPhase::Running);
     world.end(run, 0, EndKind::Exited { code: 3 });
-    world.wait_out(run);
+    world.skip_backoff(run);
     world.plan_and_place();
     assert!(!world.state.is_current(first.key, first.epoch));
     let right = world.state.recording_right(first.key, first.epoch);
@@ -317,10 +317,10 @@ fn what_an_attempt_recorded_before_its_own_end_is_taken_after_the_next_has_begun
 }
 
 #[test]
-fn what_a_lost_attempt_recorded_is_taken_until_it_was_lost() {
+fn accepts_records_of_lost_attempt_up_to_time_of_loss() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
-    let (node, first) = world.report_of(run, 0, MemberPhase::Running);
+    let (node, first) = world.build_report(run, 0, RankPhase::Running);
     let right = |world: &World| world.state.recording_right(first.key, first.epoch).unwrap();
     assert_eq!(right(&world).until_us, None);
     world.now_us += 7_000_000;
@@ -341,10 +341,10 @@ fn what_a_lost_attempt_recorded_is_taken_until_it_was_lost() {
 }
 
 #[test]
-fn a_run_that_is_queued_again_starts_in_a_newer_epoch_and_the_older_is_fenced() {
+fn requeued_run_gets_new_epoch_and_fences_old_one() {
     let mut world = world();
     let run = active(&mut world, gpus(1));
-    let (node, older) = world.report_of(run, 0, MemberPhase::Running);
+    let (node, older) = world.build_report(run, 0, RankPhase::Running);
     world.end(run, 0, EndKind::Lost);
     assert!(!world.state.runs()[&run].is_ended());
     world.plan_and_place();

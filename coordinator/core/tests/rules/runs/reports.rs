@@ -1,23 +1,23 @@
 //! What agents may write, and what an older epoch may not.
 
-use coordinator_admission::RefusalKind;
-use coordinator_core::commands::{self, Command, MemberReport};
+use coordinator_admission::RejectionKind;
+use coordinator_core::commands::{self, Command, RankReport};
 use coordinator_core::nodes::NodeCondition;
 use coordinator_core::runs::{Attempt, EndKind, RunPhase};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::{Epoch, MemberPhase, RunId};
+use platform_spec::{Epoch, RankPhase, RunId};
 
 fn running() -> (World, RunId) {
     let mut world = World::with_nodes(&[("node-1", "2xA100-80G"), ("node-2", "2xA100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     (world, run)
 }
 
 #[test]
-fn a_checkpoint_is_kept_by_the_last_that_was_told_and_never_in_the_future() {
+fn checkpoint_time_is_monotonic_and_capped_at_now() {
     let (mut world, run) = running();
     let placed_us = world.attempt(run).placed_us;
     let minute_us = 60_000_000;
@@ -31,13 +31,13 @@ fn a_checkpoint_is_kept_by_the_last_that_was_told_and_never_in_the_future() {
         (None, Some(5 * minute_us), 5 * minute_us),
         (Some(u64::MAX), Some(world.now_us), world.now_us),
     ];
-    for (told, kept, unsaved_since_us) in table {
-        let (node, mut report) = world.report_of(run, 0, MemberPhase::Running);
-        report.checkpointed_us = told;
+    for (reported, stored, unsaved_since_us) in table {
+        let (node, mut report) = world.build_report(run, 0, RankPhase::Running);
+        report.checkpointed_us = reported;
         let before = world.attempt(run).checkpointed_us;
         let events = world.send(node, report);
-        assert_eq!(world.attempt(run).checkpointed_us, kept, "{told:?}");
-        assert_eq!(events.is_empty(), before == kept, "{told:?}");
+        assert_eq!(world.attempt(run).checkpointed_us, stored, "{reported:?}");
+        assert_eq!(events.is_empty(), before == stored, "{reported:?}");
         assert_eq!(world.run(run).unsaved_since_us(), Some(unsaved_since_us));
     }
     world.end(run, 0, EndKind::Exited { code: 0 });
@@ -45,9 +45,9 @@ fn a_checkpoint_is_kept_by_the_last_that_was_told_and_never_in_the_future() {
 }
 
 #[test]
-fn what_was_written_before_there_were_checkpoints_is_still_read() {
+fn decodes_legacy_data_without_checkpoint_field() {
     let (world, run) = running();
-    let (_, report) = world.report_of(run, 0, MemberPhase::Running);
+    let (_, report) = world.build_report(run, 0, RankPhase::Running);
     let attempt = rmp_serde::to_vec_named(world.attempt(run)).expect("it encodes");
     let report = rmp_serde::to_vec_named(&report).expect("it encodes");
     for older in [&attempt, &report] {
@@ -55,7 +55,7 @@ fn what_was_written_before_there_were_checkpoints_is_still_read() {
         assert!(!is_named, "as it was written before");
     }
     let attempt: Attempt = rmp_serde::from_slice(&attempt).expect("it reads");
-    let report: MemberReport = rmp_serde::from_slice(&report).expect("it reads");
+    let report: RankReport = rmp_serde::from_slice(&report).expect("it reads");
     assert_eq!(
         (attempt.checkpointed_us, report.checkpointed_us),
         (None, None)
@@ -63,24 +63,24 @@ fn what_was_written_before_there_were_checkpoints_is_still_read() {
 }
 
 #[test]
-fn a_stale_report_writes_nothing_at_all() {
+fn stale_report_leaves_state_unchanged() {
     let (mut world, run) = running();
-    let (node, current) = world.report_of(run, 0, MemberPhase::Ended);
+    let (node, current) = world.build_report(run, 0, RankPhase::Ended);
     let mut older = current.clone();
     older.epoch = Epoch(0);
     let mut newer = current.clone();
     newer.epoch = Epoch(77);
     let mut other_attempt = current.clone();
     other_attempt.key.attempt = 2;
-    let mut other_member = current.clone();
-    other_member.key.member = 5;
+    let mut other_rank = current.clone();
+    other_rank.key.member = 5;
     let mut other_run = current.clone();
     other_run.key.run = RunId(99);
     let reports = [
         (node.clone(), older),
         (node.clone(), newer),
         (node.clone(), other_attempt),
-        (node.clone(), other_member),
+        (node.clone(), other_rank),
         (node, other_run),
         (node_name("node-2"), current),
     ];
@@ -105,9 +105,9 @@ fn a_stale_report_writes_nothing_at_all() {
 }
 
 #[test]
-fn an_end_that_is_told_again_changes_nothing() {
+fn duplicate_end_report_is_noop() {
     let (mut world, run) = running();
-    let (node, mut report) = world.report_of(run, 0, MemberPhase::Ended);
+    let (node, mut report) = world.build_report(run, 0, RankPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
     let first = world.send(node.clone(), report.clone());
     assert!(first.contains(&Event::RunEnded { run }));
@@ -121,23 +121,23 @@ fn an_end_that_is_told_again_changes_nothing() {
 }
 
 #[test]
-fn an_overtaken_report_moves_nothing_back() {
+fn out_of_order_report_does_not_revert_phase() {
     let (mut world, run) = running();
-    let (node, mut late) = world.report_of(run, 0, MemberPhase::Preparing);
+    let (node, mut late) = world.build_report(run, 0, RankPhase::Preparing);
     late.detail = Some("installing".to_owned());
     assert_eq!(world.send(node, late), []);
-    let member = &world.attempt(run).members[0];
+    let rank = &world.attempt(run).members[0];
     assert_eq!(
-        (member.phase, member.detail.as_deref()),
-        (MemberPhase::Running, None)
+        (rank.phase, rank.detail.as_deref()),
+        (RankPhase::Running, None)
     );
 }
 
 #[test]
-fn what_a_node_says_of_its_enforcement_is_kept_and_audited() {
+fn enforcement_mode_is_stored_and_audited() {
     let (mut world, run) = running();
     let audited = world.audit().len();
-    let (node, mut report) = world.report_of(run, 0, MemberPhase::Running);
+    let (node, mut report) = world.build_report(run, 0, RankPhase::Running);
     report.enforcement = Some("cgroup".to_owned());
     assert_eq!(world.send(node.clone(), report.clone()).len(), 1);
     assert_eq!(
@@ -150,44 +150,44 @@ fn what_a_node_says_of_its_enforcement_is_kept_and_audited() {
 }
 
 #[test]
-fn a_gang_has_started_when_its_last_member_runs() {
+fn gang_starts_when_last_rank_is_running() {
     let (mut world, _) = running();
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[1]), ("node-2", &[0])]);
     world.now_us += 10;
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     assert_eq!(world.attempt(run).started_us, None);
-    world.report(run, 1, MemberPhase::Preparing);
+    world.report(run, 1, RankPhase::Preparing);
     assert_eq!(world.attempt(run).started_us, None);
     world.now_us += 10;
-    world.report(run, 1, MemberPhase::Running);
+    world.report(run, 1, RankPhase::Running);
     assert_eq!(world.attempt(run).started_us, Some(world.now_us));
 }
 
 #[test]
-fn a_gang_whose_first_member_ended_early_starts_with_the_other() {
+fn gang_starts_even_if_first_rank_already_exited() {
     let (mut world, _) = running();
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[1]), ("node-2", &[0])]);
     world.end(run, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.attempt(run).started_us, None, "one still prepares");
     world.now_us += 10;
-    world.report(run, 1, MemberPhase::Running);
+    world.report(run, 1, RankPhase::Running);
     assert_eq!(world.attempt(run).started_us, Some(world.now_us));
 }
 
 #[test]
-fn a_member_that_never_launched_did_not_start_its_gang() {
+fn gang_does_not_start_if_rank_fails_to_launch() {
     let (mut world, _) = running();
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[1]), ("node-2", &[0])]);
     world.end(run, 0, EndKind::LaunchFailed { node_fault: false });
-    world.report(run, 1, MemberPhase::Running);
+    world.report(run, 1, RankPhase::Running);
     assert_eq!(world.attempt(run).started_us, None);
 }
 
 #[test]
-fn start_and_end_in_one_report_still_count_as_a_start() {
+fn end_report_implies_start() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let run = world.submit(gpus(1));
     world.place_on(run, &[("node-1", &[0])]);
@@ -196,16 +196,16 @@ fn start_and_end_in_one_report_still_count_as_a_start() {
 }
 
 #[test]
-fn an_end_without_a_reason_is_the_platforms() {
+fn end_without_reason_counts_as_infrastructure_failure() {
     let (mut world, run) = running();
-    let (node, report) = world.report_of(run, 0, MemberPhase::Ended);
+    let (node, report) = world.build_report(run, 0, RankPhase::Ended);
     world.send(node, report);
     assert_eq!(world.run(run).phase, RunPhase::Queued);
     assert_eq!((world.run(run).losses, world.run(run).failures), (1, 0));
 }
 
 #[test]
-fn three_launch_failures_in_a_row_cordon_the_node_and_say_so() {
+fn three_consecutive_launch_failures_cordon_node() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G"), ("node-2", "A100-80G")]);
     let run = world.submit(gpus(1));
     let node_fault = EndKind::LaunchFailed { node_fault: true };
@@ -215,7 +215,7 @@ fn three_launch_failures_in_a_row_cordon_the_node_and_say_so() {
     }
     // One that runs breaks the row.
     world.place_on(run, &[("node-1", &[0])]);
-    world.report(run, 0, MemberPhase::Running);
+    world.report(run, 0, RankPhase::Running);
     world.end(run, 0, EndKind::Lost);
     for _ in 0..2 {
         world.place_on(run, &[("node-1", &[0])]);
@@ -246,7 +246,7 @@ fn three_launch_failures_in_a_row_cordon_the_node_and_say_so() {
 }
 
 #[test]
-fn a_launch_that_failed_by_the_users_fault_does_not_count_against_the_node() {
+fn user_launch_failure_does_not_count_against_node() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     for _ in 0..5 {
         let run = world.submit(gpus(1));
@@ -258,13 +258,13 @@ fn a_launch_that_failed_by_the_users_fault_does_not_count_against_the_node() {
 }
 
 #[test]
-fn one_report_may_tell_of_many_members_of_which_some_are_stale() {
+fn report_can_mix_stale_and_current_ranks() {
     let (mut world, run) = running();
     let other = world.submit(gpus(1));
     world.place_on(other, &[("node-1", &[1])]);
-    let (node, mut stale) = world.report_of(run, 0, MemberPhase::Ended);
+    let (node, mut stale) = world.build_report(run, 0, RankPhase::Ended);
     stale.epoch = Epoch(0);
-    let (_, fresh) = world.report_of(other, 0, MemberPhase::Running);
+    let (_, fresh) = world.build_report(other, 0, RankPhase::Running);
     let events = world.apply(Command::Report(commands::Report {
         node,
         members: vec![stale, fresh],
@@ -276,7 +276,7 @@ fn one_report_may_tell_of_many_members_of_which_some_are_stale() {
 }
 
 #[test]
-fn whoever_goes_into_a_run_stands_in_the_audit_and_only_a_live_member_is_entered() {
+fn exec_requires_running_rank_and_is_audited() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let run = world.submit(gpus(1));
     let enter = |member: u32| {
@@ -286,14 +286,14 @@ fn whoever_goes_into_a_run_stands_in_the_audit_and_only_a_live_member_is_entered
             purpose: "nvidia-smi -l".to_owned(),
         })
     };
-    assert_eq!(world.refuse(enter(0)).kind, RefusalKind::Conflict);
+    assert_eq!(world.reject(enter(0)).kind, RejectionKind::Conflict);
     world.place_on(run, &[("node-1", &[0])]);
-    assert_eq!(world.refuse(enter(0)).kind, RefusalKind::Conflict);
-    world.report(run, 0, MemberPhase::Running);
+    assert_eq!(world.reject(enter(0)).kind, RejectionKind::Conflict);
+    world.report(run, 0, RankPhase::Running);
     assert_eq!(world.accept(enter(0)), [Event::RunEntered { run }]);
-    assert_eq!(world.refuse(enter(1)).kind, RefusalKind::NotFound);
+    assert_eq!(world.reject(enter(1)).kind, RejectionKind::NotFound);
     world.end(run, 0, EndKind::Exited { code: 0 });
-    assert_eq!(world.refuse(enter(0)).kind, RefusalKind::Conflict);
+    assert_eq!(world.reject(enter(0)).kind, RejectionKind::Conflict);
     let audit = world.audit();
     let entered = audit.iter().find(|one| one.action == "run.enter");
     let entered = entered.map(|one| (one.subject.as_str(), one.detail.contains("nvidia-smi -l")));

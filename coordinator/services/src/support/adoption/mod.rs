@@ -5,14 +5,14 @@ mod tests;
 
 use super::help_requests;
 use coordinator_core::costs::run_ledger_rows;
-use coordinator_core::people::{Person, PersonDetails, Stay};
+use coordinator_core::people::{Person, PersonDetails, Tenure};
 use coordinator_core::runs::Run;
 use coordinator_core::schedules::CHECK_MODULE;
 use coordinator_core::sso::Account;
 use coordinator_core::state::State;
 use coordinator_reports::adoption::{
-    Action, Activity, CostAvoided, Engineer, Experiment, Facts, Noted, Period, facts_since_us,
-    stretches,
+    Action, Activity, CostAvoided, Engineer, Experiment, ManualEntry, Period, ReportInput,
+    input_since_us, sessions,
 };
 use coordinator_tracking::{Tracking, TrackingError};
 use platform_spec::{
@@ -23,7 +23,7 @@ use std::ops::Range;
 
 /// A person as the imports and the sign-on provider know them.
 #[derive(Default, Clone, Copy)]
-pub struct Entry<'a> {
+pub struct DirectoryEntry<'a> {
     /// From the imported directory.
     pub listed: Option<&'a Person>,
     /// From single sign-on.
@@ -31,8 +31,8 @@ pub struct Entry<'a> {
 }
 
 /// Everybody who was imported or has signed on.
-pub fn directory(state: &State) -> BTreeMap<&UserName, Entry<'_>> {
-    let mut entries: BTreeMap<&UserName, Entry<'_>> = BTreeMap::new();
+pub fn directory(state: &State) -> BTreeMap<&UserName, DirectoryEntry<'_>> {
+    let mut entries: BTreeMap<&UserName, DirectoryEntry<'_>> = BTreeMap::new();
     for (user, person) in &state.roster().people {
         entries.entry(user).or_default().listed = Some(person);
     }
@@ -42,29 +42,29 @@ pub fn directory(state: &State) -> BTreeMap<&UserName, Entry<'_>> {
     entries
 }
 
-impl Entry<'_> {
+impl DirectoryEntry<'_> {
     /// When the person counts as an engineer: by their account until they are listed, and by the list from then on.
-    pub fn stays(self) -> Vec<Stay> {
+    pub fn active_periods(self) -> Vec<Tenure> {
         // A viewer cannot run or deploy anything.
         let account = self.account.filter(|account| account.role != Role::Viewer);
-        let signed_on = account.map(|account| {
+        let sso_period = account.map(|account| {
             let left_us = (!account.active).then_some(account.confirmed_us + 1);
             let listed_us = self.listed.map(|person| person.listed_us);
-            Stay {
+            Tenure {
                 since_us: account.first_us,
                 until_us: left_us.into_iter().chain(listed_us).min(),
             }
         });
-        let signed_on = signed_on.filter(|stay| stay.since_us < stay.end_us());
+        let sso_period = sso_period.filter(|stay| stay.since_us < stay.end_us());
         let listed = self.listed.into_iter().flat_map(|person| &person.stays);
-        signed_on.into_iter().chain(listed.copied()).collect()
+        sso_period.into_iter().chain(listed.copied()).collect()
     }
 
     /// The imported details, completed from the account.
     pub fn details(self) -> PersonDetails {
         let mut details = self
             .listed
-            .map(|one| one.details.clone())
+            .map(|person| person.details.clone())
             .unwrap_or_default();
         if let Some(account) = self.account {
             details.name = details.name.or_else(|| account.name.clone());
@@ -75,7 +75,7 @@ impl Entry<'_> {
 }
 
 /// A run of the platform that may be an experiment.
-struct Started {
+struct RunStart {
     run: RunId,
     at_us: u64,
     held_gpu: bool,
@@ -84,9 +84,9 @@ struct Started {
 }
 
 /// The facts from the state. They are read first and apart, because the state is locked meanwhile.
-pub struct Gathering {
-    facts: Facts,
-    started: Vec<Started>,
+pub struct FactCollector {
+    facts: ReportInput,
+    started: Vec<RunStart>,
     window: Range<u64>,
 }
 
@@ -98,23 +98,23 @@ fn activity(user: impl ToString, at_us: u64, action: Action) -> Activity {
     }
 }
 
-impl Gathering {
+impl FactCollector {
     /// Reads the directory, the notes and the runs for the report of a period.
     pub fn from_state(state: &State, period: &Period, now_us: u64) -> Self {
-        let since_us = facts_since_us(period);
-        let mut facts = Facts {
+        let since_us = input_since_us(period);
+        let mut facts = ReportInput {
             now_us,
-            ..Facts::default()
+            ..ReportInput::default()
         };
         for (user, entry) in directory(state) {
             let details = entry.details();
-            let stays = entry.stays().into_iter();
+            let stays = entry.active_periods().into_iter();
             facts.engineers.push(Engineer {
                 user: user.to_string(),
                 name: details.name,
                 team: details.team,
                 os_users: details.os_users,
-                stays: stays.map(|stay| stay.since_us..stay.end_us()).collect(),
+                tenures: stays.map(|stay| stay.since_us..stay.end_us()).collect(),
             });
             let first_us = entry.account.map(|account| account.first_us);
             let login = first_us.map(|at_us| activity(user, at_us, Action::Login));
@@ -122,21 +122,17 @@ impl Gathering {
         }
         for note in state.roster().notes.values() {
             let notes = match note.kind {
-                NoteKind::Deployment => &mut facts.noted_deployments,
-                NoteKind::Experiment => &mut facts.noted_experiments,
-                NoteKind::Help => &mut facts.noted_help,
+                NoteKind::Deployment => &mut facts.manual_deployments,
+                NoteKind::Experiment => &mut facts.manual_experiments,
+                NoteKind::Help => &mut facts.manual_help,
             };
-            notes.push(Noted {
+            notes.push(ManualEntry {
                 at_us: note.at_us,
                 count: note.count.into(),
             });
         }
         let (mut started, mut earlier) = (Vec::new(), BTreeMap::new());
-        for run in state
-            .runs()
-            .values()
-            .filter(|run| is_users_work(state, run))
-        {
+        for run in state.runs().values().filter(|run| is_user_run(state, run)) {
             if run.submitted_us < since_us {
                 earlier.insert(&run.user, run.submitted_us);
             } else {
@@ -159,7 +155,7 @@ impl Gathering {
     }
 
     /// Adds logins, deployments, tracked runs, requests for help and the GPU use outside the platform.
-    pub async fn with_store(self, tracking: &Tracking) -> Result<Facts, TrackingError> {
+    pub async fn with_store(self, tracking: &Tracking) -> Result<ReportInput, TrackingError> {
         let Self {
             mut facts,
             started,
@@ -204,32 +200,29 @@ impl Gathering {
             .off_platform_hours(window.start, window.end)
             .await?
         {
-            facts.outside.extend(stretches(&os_user, &hours));
+            facts.outside.extend(sessions(&os_user, &hours));
         }
-        let asked = help_requests::all(tracking).await?;
-        facts.help_us = asked.iter().map(|request| request.asked_us).collect();
+        let requests = help_requests::list(tracking).await?;
+        facts.help_us = requests.iter().map(|request| request.asked_us).collect();
         Ok(facts)
     }
 }
 
 /// False for the runs that the platform makes itself: replicas, validations, steps of pipelines and checks of data.
-fn is_users_work(state: &State, run: &Run) -> bool {
-    let is_check = run.spec.command.iter().any(|word| word == CHECK_MODULE);
+fn is_user_run(state: &State, run: &Run) -> bool {
+    let is_check = run.spec.command.iter().any(|arg| arg == CHECK_MODULE);
     run.spec.serving.is_none() && !is_check && !state.pipelines().steps.contains_key(&run.id)
 }
 
-fn start_of(run: &Run) -> Option<Started> {
+fn start_of(run: &Run) -> Option<RunStart> {
     let attempt = run
         .attempts
         .iter()
         .find(|attempt| attempt.started_us.is_some())?;
-    Some(Started {
+    Some(RunStart {
         run: run.id,
         at_us: attempt.started_us?,
-        held_gpu: attempt
-            .members
-            .iter()
-            .any(|member| !member.devices.is_empty()),
+        held_gpu: attempt.members.iter().any(|rank| !rank.devices.is_empty()),
         is_pipeline: run.spec.launch.pipeline.is_some(),
     })
 }

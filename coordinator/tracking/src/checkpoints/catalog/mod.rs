@@ -126,7 +126,7 @@ impl Catalog {
     }
 
     /// Why the checkpoint at this index is incomplete, if it is.
-    fn missing(&self, at: usize) -> Option<String> {
+    fn incomplete_reason(&self, at: usize) -> Option<String> {
         let checkpoint = &self.checkpoints[at];
         let exact = checkpoint.0.iter().filter(|shard| shard.is_count_exact);
         let exact = exact.map(|shard| shard.count).max();
@@ -134,9 +134,9 @@ impl Catalog {
         let inferred = || {
             let all = self.checkpoints.iter().flat_map(|other| &other.0);
             let is_folder = checkpoint.0[0].tolerance_us.is_some();
-            let alike = all
+            let similar = all
                 .filter(|shard| !shard.is_count_exact && shard.tolerance_us.is_some() == is_folder);
-            alike.map(|shard| shard.count).max()
+            similar.map(|shard| shard.count).max()
         };
         let expected = exact.or_else(inferred).unwrap_or(1) as usize;
         let ranks: BTreeSet<u32> = checkpoint.0.iter().map(|shard| shard.rank).collect();
@@ -145,17 +145,17 @@ impl Catalog {
         }
         // A script that logs model and optimizer in two calls may have been killed between them.
         let next = self.checkpoints.get(at + 1);
-        let went_on = next.is_some_and(|next| next.attempt() == checkpoint.attempt());
+        let has_successor = next.is_some_and(|next| next.attempt() == checkpoint.attempt());
         let previous = &self.checkpoints[at.checked_sub(1)?];
-        let is_cut_short = exact.is_none()
-            && !went_on
+        let is_partial = exact.is_none()
+            && !has_successor
             && previous.attempt() > 0
             && checkpoint.0.len() < previous.0.len()
             && checkpoint.series().is_subset(&previous.series());
         let logged: BTreeSet<&String> = checkpoint.paths().collect();
         let required =
             |checkpoint: &Checkpoint| checkpoint.paths().filter(|path| !is_best(path)).count();
-        if !is_cut_short || required(checkpoint) >= required(previous) {
+        if !is_partial || required(checkpoint) >= required(previous) {
             return None;
         }
         let absent = previous
@@ -171,7 +171,7 @@ impl Catalog {
     fn complete(&self) -> impl Iterator<Item = usize> {
         (0..self.checkpoints.len())
             .rev()
-            .filter(|at| self.missing(*at).is_none())
+            .filter(|at| self.incomplete_reason(*at).is_none())
     }
 
     /// Indices of the newest complete checkpoint, and of older ones with paths that no newer one replaces.
@@ -271,7 +271,7 @@ impl Catalog {
     pub fn plan(
         &mut self,
         attempt: u32,
-        member: u32,
+        node_rank: u32,
         now_us: u64,
         skipped: Option<String>,
     ) -> RestorePlan {
@@ -285,19 +285,19 @@ impl Catalog {
                 .checkpoints
                 .len()
                 .checked_sub(1)
-                .and_then(|newest| self.missing(newest));
+                .and_then(|newest| self.incomplete_reason(newest));
             self.resumes.push(ResumeView {
                 attempt,
                 at_us: now_us,
                 checkpoint: self.pinned.first().map(|newest| self.view(newest)),
                 skipped: incomplete
-                    .map(|why| format!("the last checkpoint {why}"))
+                    .map(|reason| format!("the last checkpoint {reason}"))
                     .or(skipped),
             });
         }
         let mut plan = RestorePlan {
             resume: self.resumes.last().cloned().unwrap_or_default(),
-            files: files_for(&self.pinned, member),
+            files: files_for(&self.pinned, node_rank),
             ..RestorePlan::default()
         };
         // In reverse, so that the first call of the lowest rank wins.
@@ -317,7 +317,7 @@ impl Catalog {
 
 /// The files of all shards, because frameworks expect every node to see a complete checkpoint. Where shards have the same
 /// path, a node gets the file that it wrote itself, else the newest.
-fn files_for(checkpoints: &[Checkpoint], member: u32) -> Vec<CheckpointFile> {
+fn files_for(checkpoints: &[Checkpoint], node_rank: u32) -> Vec<CheckpointFile> {
     let mut files = BTreeMap::new();
     let mut replaced: BTreeSet<String> = BTreeSet::new();
     for checkpoint in checkpoints {
@@ -335,7 +335,7 @@ fn files_for(checkpoints: &[Checkpoint], member: u32) -> Vec<CheckpointFile> {
             .filter(|(_, file)| !files.contains_key(&file.path) && !is_replaced(&file.path))
             .collect();
         candidates.sort_by_key(|(shard, file)| {
-            let is_own = shard.member == member && file.modified_us >= shard.started_us;
+            let is_own = shard.member == node_rank && file.modified_us >= shard.started_us;
             (is_own, file.modified_us, file.size_bytes)
         });
         for (_, file) in candidates {

@@ -31,8 +31,8 @@ fn catalog(shards: impl IntoIterator<Item = Shard>) -> Catalog {
     catalog
 }
 
-fn restored(catalog: &mut Catalog, member: u32) -> Vec<String> {
-    let files = catalog.plan(2, member, 0, None).files;
+fn restored(catalog: &mut Catalog, node_rank: u32) -> Vec<String> {
+    let files = catalog.plan(2, node_rank, 0, None).files;
     files
         .iter()
         .map(|file| format!("{}@{}", file.path, file.sha256))
@@ -40,7 +40,7 @@ fn restored(catalog: &mut Catalog, member: u32) -> Vec<String> {
 }
 
 #[test]
-fn the_last_two_are_retained_and_the_newest_is_restored() {
+fn retains_last_two_checkpoints_and_restores_newest() {
     let mut catalog = catalog((8..12).map(|step| shard(step, 0, 1, &format!("step-{step}.pt"))));
     let steps: Vec<_> = catalog.views().iter().map(|view| view.step).collect();
     assert_eq!(steps, [Some(11), Some(10)]);
@@ -48,14 +48,14 @@ fn the_last_two_are_retained_and_the_newest_is_restored() {
 }
 
 #[test]
-fn a_path_that_is_logged_rarely_is_restored_too() {
+fn restores_rarely_logged_path_from_older_checkpoint() {
     let last = (2..9).map(|step| shard(step, 0, 1, "last.pt"));
     let mut catalog = catalog([shard(1, 0, 1, "best.pt")].into_iter().chain(last));
     assert_eq!(restored(&mut catalog, 0), ["best.pt@1.0", "last.pt@8.0"]);
 }
 
 #[test]
-fn the_best_model_does_not_hold_back_the_last() {
+fn best_model_does_not_block_restoring_latest_checkpoint() {
     let calls = [(1, "last.pt"), (1, "best.pt"), (2, "last.pt")];
     let mut not_improved = catalog(calls.map(|(step, path)| shard(step, 0, 1, path)));
     assert_eq!(
@@ -75,7 +75,7 @@ fn the_best_model_does_not_hold_back_the_last() {
 }
 
 #[test]
-fn a_kill_between_two_calls_does_not_mix_steps() {
+fn partially_logged_checkpoint_does_not_mix_steps() {
     let mut catalog = catalog(
         [(1, "model"), (1, "optimizer"), (2, "model")].map(|(step, path)| shard(step, 0, 1, path)),
     );
@@ -83,7 +83,7 @@ fn a_kill_between_two_calls_does_not_mix_steps() {
 }
 
 #[test]
-fn all_nodes_restore_the_same_checkpoint_although_a_shard_arrives_late() {
+fn all_nodes_restore_same_checkpoint_despite_late_shard() {
     let mut catalog = catalog([
         shard(1, 0, 1, "a"),
         shard(1, 1, 2, "b"),
@@ -100,14 +100,14 @@ fn all_nodes_restore_the_same_checkpoint_although_a_shard_arrives_late() {
 }
 
 #[test]
-fn nodes_that_use_the_same_path_get_their_own_file_back() {
+fn nodes_sharing_a_path_restore_their_own_file() {
     let mut catalog = catalog([shard(1, 0, 1, "state"), shard(1, 1, 2, "state")]);
     assert_eq!(restored(&mut catalog, 0), ["state@1.0"]);
     assert_eq!(restored(&mut catalog, 1), ["state@1.1"]);
 }
 
 #[test]
-fn folder_snapshots_of_two_nodes_are_joined_by_their_time() {
+fn groups_folder_snapshots_by_save_time() {
     let snapshot = |(step, rank, path)| Shard {
         step: None,
         tolerance_us: Some(50),
@@ -118,7 +118,7 @@ fn folder_snapshots_of_two_nodes_are_joined_by_their_time() {
 }
 
 #[test]
-fn an_inherited_checkpoint_counts_until_the_run_has_its_own() {
+fn uses_inherited_checkpoint_until_run_saves_its_own() {
     let mut own = Catalog::default();
     assert!(!own.inherit("run-1", &Catalog::default()));
     assert!(own.inherit(
@@ -136,7 +136,7 @@ fn an_inherited_checkpoint_counts_until_the_run_has_its_own() {
 proptest! {
     /// Each rank uploads its shards in order, at its own pace, and is killed at any point.
     #[test]
-    fn the_newest_step_that_all_ranks_uploaded_is_restored(arrivals in prop::collection::vec(0_u32..3, 0..40)) {
+    fn restores_newest_step_uploaded_by_all_ranks(arrivals in prop::collection::vec(0_u32..3, 0..40)) {
         let mut steps = [0; 3];
         let mut catalog = catalog(arrivals.into_iter().map(|rank| {
             steps[rank as usize] += 1;

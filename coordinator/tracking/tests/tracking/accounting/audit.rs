@@ -1,6 +1,6 @@
 //! Reads of the audit: every entry once, in pages, and by whom, what, to what and when.
 
-use crate::backends::{Place, on_each_database};
+use crate::backends::{TestDatabase, on_each_database};
 use coordinator_tracking::{AuditFilter, Tracking};
 use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 
@@ -44,7 +44,7 @@ fn entry(sequence: u64) -> AuditEntry {
 }
 
 /// A store with entries 1 to 20.
-async fn filled(place: &Place) -> (Tracking, Vec<AuditEntry>) {
+async fn populated_store(db: &TestDatabase) -> (Tracking, Vec<AuditEntry>) {
     let entries: Vec<AuditEntry> = (1..=20).map(entry).collect();
     let record = |entry: &AuditEntry| OutboxRecord {
         sequence: entry.sequence,
@@ -52,13 +52,13 @@ async fn filled(place: &Place) -> (Tracking, Vec<AuditEntry>) {
         body: OutboxBody::Audit(entry.clone()),
     };
     let records: Vec<OutboxRecord> = entries.iter().map(record).collect();
-    let tracking = place.open().await;
+    let tracking = db.open().await;
     tracking.export(&records).await.unwrap();
     (tracking, entries)
 }
 
-async fn pages_in_order_and_pages_back_from_the_newest_have_every_entry_once(place: Place) {
-    let (tracking, entries) = filled(&place).await;
+async fn pagination_returns_each_entry_once_in_both_directions(db: TestDatabase) {
+    let (tracking, entries) = populated_store(&db).await;
     let mut forwards = Vec::new();
     let mut filter = AuditFilter {
         after: Some(0),
@@ -83,8 +83,8 @@ async fn pages_in_order_and_pages_back_from_the_newest_have_every_entry_once(pla
     assert_eq!(backwards, entries);
 }
 
-async fn each_filter_means_in_the_database_what_it_means_in_memory(place: Place) {
-    let (tracking, entries) = filled(&place).await;
+async fn sql_filters_agree_with_in_memory_filters(db: TestDatabase) {
+    let (tracking, entries) = populated_store(&db).await;
     let text = |text: &str| Some(text.to_owned());
     let any = AuditFilter {
         after: Some(0),
@@ -140,15 +140,15 @@ async fn each_filter_means_in_the_database_what_it_means_in_memory(place: Place)
     ];
     for filter in filters {
         let found = tracking.audit(&filter, 100).await.unwrap();
-        let wanted: Vec<AuditEntry> = entries
+        let expected: Vec<AuditEntry> = entries
             .iter()
-            .filter(|entry| filter.lets_through(entry))
+            .filter(|entry| filter.matches(entry))
             .cloned()
             .collect();
-        assert!(!wanted.is_empty(), "{filter:?} tries nothing");
-        assert_eq!(found, wanted, "{filter:?}");
+        assert!(!expected.is_empty(), "{filter:?} tries nothing");
+        assert_eq!(found, expected, "{filter:?}");
     }
-    for nothing in [
+    for unmatched in [
         AuditFilter {
             since_us: Some(u64::MAX),
             ..any.clone()
@@ -162,13 +162,13 @@ async fn each_filter_means_in_the_database_what_it_means_in_memory(place: Place)
             ..any
         },
     ] {
-        assert_eq!(tracking.audit(&nothing, 100).await, Ok(Vec::new()));
+        assert_eq!(tracking.audit(&unmatched, 100).await, Ok(Vec::new()));
     }
 }
 
-async fn an_entry_that_was_slipped_in_is_read_like_any_other(place: Place) {
-    let (tracking, entries) = filled(&place).await;
-    place
+async fn forged_entries_are_not_hidden_from_queries(db: TestDatabase) {
+    let (tracking, entries) = populated_store(&db).await;
+    db
         .execute(
             "INSERT INTO audit SELECT 900, 0, at_us, actor, action, subject, detail, previous, hash \
              FROM audit WHERE sequence = 7; \

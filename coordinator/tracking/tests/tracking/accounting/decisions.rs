@@ -1,6 +1,6 @@
 //! Decisions in the books: once each, by run, and gone after a month.
 
-use crate::backends::{Place, on_each_database};
+use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{Decision, OutboxBody, OutboxRecord, RunId, TenantName, Verdict};
 
 on_each_database!(
@@ -31,7 +31,7 @@ fn record(
     }
 }
 
-fn waits() -> Verdict {
+fn waiting() -> Verdict {
     Verdict::Waits {
         tier: "over-quota".to_owned(),
         summary: "it would borrow".to_owned(),
@@ -39,34 +39,34 @@ fn waits() -> Verdict {
     }
 }
 
-fn preempted(claimant: u64) -> Verdict {
+fn preempted(preemptor: u64) -> Verdict {
     Verdict::Preempted {
         attempt: 1,
-        claimant: RunId(claimant),
+        claimant: RunId(preemptor),
         lost_gpu_us: 5,
         plan: "ab".to_owned(),
     }
 }
 
-fn refused() -> Verdict {
+fn rejected() -> Verdict {
     Verdict::Refused {
         actor: "user:ana".to_owned(),
         message: "too much".to_owned(),
     }
 }
 
-async fn decisions_are_read_by_run_by_whom_it_displaced_and_by_tenant(place: Place) {
-    let tracking = place.open().await;
+async fn queries_decisions_by_run_preemptor_and_tenant(db: TestDatabase) {
+    let tracking = db.open().await;
     let records = [
-        record(1, 1, Some(7), "nlp", waits()),
+        record(1, 1, Some(7), "nlp", waiting()),
         record(2, 2, Some(3), "guests", preempted(7)),
-        record(3, 3, None, "nlp", refused()),
-        record(4, 4, Some(8), "nlp", waits()),
+        record(3, 3, None, "nlp", rejected()),
+        record(4, 4, Some(8), "nlp", waiting()),
     ];
     tracking.export(&records).await.unwrap();
     tracking.export(&records).await.unwrap();
-    let sequences = |decisions: Vec<coordinator_tracking::KeptDecision>| -> Vec<u64> {
-        decisions.iter().map(|kept| kept.sequence).collect()
+    let sequences = |decisions: Vec<coordinator_tracking::StoredDecision>| -> Vec<u64> {
+        decisions.iter().map(|stored| stored.sequence).collect()
     };
     assert_eq!(
         sequences(tracking.decisions_of(RunId(7), 10).await.unwrap()),
@@ -93,15 +93,21 @@ async fn decisions_are_read_by_run_by_whom_it_displaced_and_by_tenant(place: Pla
     assert_eq!(tracking.decision(5).await.unwrap(), None);
 }
 
-async fn what_is_older_than_a_month_is_forgotten_when_something_new_comes(place: Place) {
-    let tracking = place.open().await;
-    let kept = |sequence, day| record(sequence, day * DAY_US, Some(1), "nlp", waits());
-    tracking.export(&[kept(1, 1), kept(2, 20)]).await.unwrap();
+async fn export_prunes_decisions_older_than_a_month(db: TestDatabase) {
+    let tracking = db.open().await;
+    let stored = |sequence, day| record(sequence, day * DAY_US, Some(1), "nlp", waiting());
+    tracking
+        .export(&[stored(1, 1), stored(2, 20)])
+        .await
+        .unwrap();
     assert_eq!(tracking.decisions_of(RunId(1), 10).await.unwrap().len(), 2);
-    tracking.export(&[kept(3, 40)]).await.unwrap();
-    let left = tracking.decisions_of(RunId(1), 10).await.unwrap();
+    tracking.export(&[stored(3, 40)]).await.unwrap();
+    let remaining = tracking.decisions_of(RunId(1), 10).await.unwrap();
     assert_eq!(
-        left.iter().map(|kept| kept.sequence).collect::<Vec<_>>(),
+        remaining
+            .iter()
+            .map(|stored| stored.sequence)
+            .collect::<Vec<_>>(),
         [2, 3]
     );
 }

@@ -1,8 +1,8 @@
 //! The ledger and the audit: exported once, clipped exactly, summed to the microsecond.
 
 use super::audit::audit_after;
-use crate::backends::{Place, on_each_database};
-use coordinator_tracking::{BooksGap, CostBy, CostReport, Database, Tracking, TrackingError};
+use crate::backends::{TestDatabase, on_each_database};
+use coordinator_tracking::{AccountingGap, CostBy, CostReport, Database, Tracking, TrackingError};
 use platform_spec::{
     AuditEntry, LedgerRow, NodeName, OutboxBody, OutboxRecord, PoolName, RunId, TenantName,
     UserName,
@@ -79,8 +79,8 @@ fn audit(sequence: u64, entry_sequence: u64) -> OutboxRecord {
     }
 }
 
-async fn exporting_again_stores_nothing_twice_and_records_out_of_order_are_refused(place: Place) {
-    let tracking = place.open().await;
+async fn export_is_idempotent_and_rejects_out_of_order_records(db: TestDatabase) {
+    let tracking = db.open().await;
     let records = [
         audit(1, 1),
         ledger(2, row(1, "a", 1000, 0, HOUR_US, 3_000_000)),
@@ -97,7 +97,7 @@ async fn exporting_again_stores_nothing_twice_and_records_out_of_order_are_refus
     assert_eq!(tracking.export(&records).await.unwrap(), 4);
     assert_eq!(tracking.export(&[]).await.unwrap(), 4);
     tracking.close().await;
-    let tracking = place.open().await;
+    let tracking = db.open().await;
     assert_eq!(tracking.export(&records).await.unwrap(), 4);
     assert_eq!(tracking.export_watermark().await.unwrap(), 4);
     let total = tracking
@@ -127,34 +127,34 @@ fn audited_at(sequence: u64, at_us: u64) -> OutboxRecord {
     record
 }
 
-async fn books_go_on_behind_records_that_they_will_never_have_and_say_what_they_lack(place: Place) {
-    let tracking = place.open().await;
+async fn export_reports_gaps_left_by_lost_records(db: TestDatabase) {
+    let tracking = db.open().await;
     let gap = |records, since_us, until_us| {
-        Some(BooksGap {
+        Some(AccountingGap {
             records,
             since_us,
             until_us,
         })
     };
-    assert_eq!(tracking.books_gap(0, 0, 5).await, Ok(None));
+    assert_eq!(tracking.accounting_gap(0, 0, 5).await, Ok(None));
     assert_eq!(
-        tracking.books_gap(0, 3, 5).await,
+        tracking.accounting_gap(0, 3, 5).await,
         Ok(gap(3, 0, 5)),
         "told before the next record is made"
     );
     // Before this database there was another.
     assert_eq!(tracking.export(&[audited_at(4, 40)]).await, Ok(4));
-    assert_eq!(tracking.books_gap(0, 4, 50).await, Ok(gap(3, 0, 40)));
-    assert_eq!(tracking.books_gap(41, 4, 50).await, Ok(None));
+    assert_eq!(tracking.accounting_gap(0, 4, 50).await, Ok(gap(3, 0, 40)));
+    assert_eq!(tracking.accounting_gap(41, 4, 50).await, Ok(None));
     let next = tracking.export(&[audited_at(9, 90)]).await;
-    match place {
-        Place::Sqlite(_) => {
+    match db {
+        TestDatabase::Sqlite(_) => {
             assert_eq!(next, Ok(9));
-            assert_eq!(tracking.books_gap(41, 9, 99).await, Ok(gap(4, 40, 90)));
-            assert_eq!(tracking.books_gap(0, 11, 99).await, Ok(gap(9, 0, 99)));
+            assert_eq!(tracking.accounting_gap(41, 9, 99).await, Ok(gap(4, 40, 90)));
+            assert_eq!(tracking.accounting_gap(0, 11, 99).await, Ok(gap(9, 0, 99)));
         }
         // It may be another cluster's.
-        Place::Postgres(_) => {
+        TestDatabase::Postgres(_) => {
             let behind = TrackingError::Behind {
                 stored: 4,
                 first: 9,
@@ -164,19 +164,19 @@ async fn books_go_on_behind_records_that_they_will_never_have_and_say_what_they_
     }
 }
 
-async fn gaps_that_earlier_versions_left_are_found_by_the_audit(place: Place) {
-    let tracking = place.open().await;
+async fn migration_detects_existing_gaps_from_audit_log(db: TestDatabase) {
+    let tracking = db.open().await;
     tracking.export(&[audited_at(1, 10)]).await.unwrap();
     tracking.close().await;
-    place
+    db
         .execute(
             "INSERT INTO audit SELECT 7, 5, 70, actor, action, subject, detail, previous, hash FROM audit; \
              UPDATE outbox_watermark SET sequence = 7; \
              DROP TABLE books_gap; DELETE FROM _sqlx_migrations WHERE version = 7",
         )
         .await;
-    let found = place.open().await.books_gap(0, 7, 99).await;
-    let expected = BooksGap {
+    let found = db.open().await.accounting_gap(0, 7, 99).await;
+    let expected = AccountingGap {
         records: 5,
         since_us: 10,
         until_us: 70,
@@ -184,8 +184,8 @@ async fn gaps_that_earlier_versions_left_are_found_by_the_audit(place: Place) {
     assert_eq!(found, Ok(Some(expected)));
 }
 
-async fn cost_is_clipped_to_the_window_and_grouped_by_anything(place: Place) {
-    let tracking = place.open().await;
+async fn cost_is_clipped_to_window_and_grouped_by_any_key(db: TestDatabase) {
+    let tracking = db.open().await;
     let mut with_model = row(3, "a", 1000, 2 * HOUR_US, 4 * HOUR_US, 2_000_000);
     with_model.model = Some("bert".into());
     let records = [
@@ -233,15 +233,15 @@ async fn cost_is_clipped_to_the_window_and_grouped_by_anything(place: Place) {
     }
 }
 
-async fn one_tenant_is_shown_its_own_and_a_view_of_before_sees_no_later_row(place: Place) {
-    let tracking = place.open().await;
+async fn cost_report_filters_by_tenant_and_sequence(db: TestDatabase) {
+    let tracking = db.open().await;
     let other = TenantName::new("vision").unwrap();
-    let mut of_other = row(2, "a", 1000, 0, HOUR_US, 1_000_000);
-    of_other.tenant = other.clone();
+    let mut other_row = row(2, "a", 1000, 0, HOUR_US, 1_000_000);
+    other_row.tenant = other.clone();
     tracking
         .export(&[
             ledger(1, row(1, "a", 1000, 0, HOUR_US, 1_000_000)),
-            ledger(2, of_other),
+            ledger(2, other_row),
         ])
         .await
         .unwrap();
@@ -271,8 +271,8 @@ async fn one_tenant_is_shown_its_own_and_a_view_of_before_sees_no_later_row(plac
     assert_eq!((report.rows().len(), report.through()), (1, 1));
 }
 
-async fn open_allocations_are_folded_into_the_same_report(place: Place) {
-    let tracking = place.open().await;
+async fn cost_report_includes_open_allocations(db: TestDatabase) {
+    let tracking = db.open().await;
     tracking
         .export(&[ledger(1, row(1, "a", 1000, 0, HOUR_US, 1_000_000))])
         .await
@@ -286,8 +286,8 @@ async fn open_allocations_are_folded_into_the_same_report(place: Place) {
     assert_eq!(report.rows()[0].runs, 1);
 }
 
-async fn the_largest_amounts_come_back_as_they_went(place: Place) {
-    let tracking = place.open().await;
+async fn maximum_amounts_round_trip(db: TestDatabase) {
+    let tracking = db.open().await;
     let largest = row(u64::MAX, "a", u32::MAX, 0, i64::MAX as u64, u64::MAX);
     tracking
         .export(&[ledger(1, largest.clone()), ledger(2, largest.clone())])
@@ -303,7 +303,7 @@ async fn the_largest_amounts_come_back_as_they_went(place: Place) {
 }
 
 #[tokio::test]
-async fn an_sqlite_of_an_older_program_opens_with_what_it_holds() {
+async fn migrates_first_release_sqlite_without_data_loss() {
     use sqlx::Connection;
     let folder = tempfile::tempdir().unwrap();
     let path = format!(
@@ -343,37 +343,39 @@ async fn an_sqlite_of_an_older_program_opens_with_what_it_holds() {
     );
 }
 
-async fn a_schema_of_a_newer_program_is_refused_with_words(place: Place) {
-    place.open().await.close().await;
-    place
-        .execute(
-            "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
+async fn rejects_schema_from_newer_release(db: TestDatabase) {
+    db.open().await.close().await;
+    db.execute(
+        "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time) \
              VALUES (9999, 'later', TRUE, '', 0)",
-        )
-        .await;
-    let Err(TrackingError::Unusable(why)) = Tracking::open(&place.database()).await else {
+    )
+    .await;
+    let Err(TrackingError::Unusable(reason)) = Tracking::open(&db.database()).await else {
         panic!("it was not refused");
     };
-    assert!(why.contains("9999") && why.contains("newer"), "{why}");
+    assert!(
+        reason.contains("9999") && reason.contains("newer"),
+        "{reason}"
+    );
 }
 
-async fn records_of_another_history_are_refused_and_the_first_is_named(place: Place) {
-    let tracking = place.open().await;
-    let past = |at_us| {
+async fn rejects_divergent_history_at_first_mismatch(db: TestDatabase) {
+    let tracking = db.open().await;
+    let history = |at_us| {
         (1..=6).map(move |sequence| {
-            let after_the_snapshot = if sequence > 3 { at_us } else { 0 };
+            let offset_us = if sequence > 3 { at_us } else { 0 };
             let mut record = audit(sequence, sequence);
-            record.at_us += after_the_snapshot;
+            record.at_us += offset_us;
             if let OutboxBody::Audit(entry) = &mut record.body {
-                entry.at_us += after_the_snapshot;
+                entry.at_us += offset_us;
             }
             record
         })
     };
-    let records: Vec<_> = past(10).collect();
+    let records: Vec<_> = history(10).collect();
     assert_eq!(tracking.export(&records).await, Ok(6));
     // A cluster restored from a snapshot taken at record 3 makes others from there on.
-    let restored: Vec<_> = past(20).collect();
+    let restored: Vec<_> = history(20).collect();
     assert_eq!(
         tracking.export(&restored[1..3]).await,
         Ok(3),
@@ -381,14 +383,14 @@ async fn records_of_another_history_are_refused_and_the_first_is_named(place: Pl
     );
     assert_eq!(
         tracking.export(&restored[2..5]).await,
-        Err(TrackingError::OtherHistory { sequence: 4 })
+        Err(TrackingError::Diverged { sequence: 4 })
     );
     assert_eq!(tracking.export_watermark().await, Ok(6));
 }
 
 proptest! {
     #[test]
-    fn held_time_over_any_cuts_of_the_window_adds_up_to_the_whole(
+    fn gpu_time_is_additive_over_window_splits(
         rows in proptest::collection::vec((0..1000_u64, 0..1000_u64, 1..1000_u32), 1..20),
         cuts in proptest::collection::btree_set(1..1999_u64, 0..6),
     ) {
@@ -403,7 +405,7 @@ proptest! {
             rows.iter().for_each(|row| report.add(row));
             report.total().gpu_milli_us
         }).sum();
-        let whole: u128 = rows.iter().map(LedgerRow::gpu_milli_us).sum();
-        prop_assert_eq!(pieces, whole);
+        let total: u128 = rows.iter().map(LedgerRow::gpu_milli_us).sum();
+        prop_assert_eq!(pieces, total);
     }
 }

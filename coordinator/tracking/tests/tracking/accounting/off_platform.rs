@@ -1,6 +1,6 @@
 //! What devices did beside the platform, in the books: each count once, however often it is told.
 
-use crate::backends::{Place, on_each_database};
+use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{NodeName, OffPlatformRow, OutboxBody, OutboxRecord};
 
 on_each_database!(off_platform_use_is_counted_once_by_hour_and_forgotten_after_two_years);
@@ -29,8 +29,8 @@ fn record(
     }
 }
 
-async fn off_platform_use_is_counted_once_by_hour_and_forgotten_after_two_years(place: Place) {
-    let tracking = place.open().await;
+async fn off_platform_usage_is_deduplicated_and_expires_after_two_years(db: TestDatabase) {
+    let tracking = db.open().await;
     let records = [
         record(1, "a", 7, 5, "ben", 100),
         record(2, "a", 7, 5, "ben", 250),

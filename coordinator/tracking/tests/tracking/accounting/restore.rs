@@ -1,8 +1,8 @@
 //! A restored cluster whose database is newer or older, repaired with the statements in docs/maintain.md.
 
 use super::audit::audit_after;
-use crate::backends::Place;
-use crate::{ana, append, found, newest, points_line, steps};
+use crate::backends::TestDatabase;
+use crate::{ana, append, newest, points_line, search_ids, steps};
 use bytes::Bytes;
 use coordinator_tracking::TrackingError;
 use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
@@ -29,18 +29,18 @@ pub fn submitted(sequence: u64, at_us: u64) -> OutboxRecord {
 }
 
 /// One of the page's SQL blocks, as psql runs it with `--set record=RECORD`.
-fn manual(block: usize, record: u64) -> AssertSqlSafe<String> {
+fn repair_sql(block: usize, record: u64) -> AssertSqlSafe<String> {
     let statements = MANUAL.split("```sql").nth(block).unwrap();
     let statements = statements.split("```").next().unwrap();
     AssertSqlSafe(statements.replace(":record", &record.to_string()))
 }
 
 #[tokio::test]
-async fn books_older_than_their_cluster_go_on_without_what_was_lost_and_say_so_on_postgres() {
-    let Some(place) = Place::postgres() else {
+async fn repair_of_older_database_records_gap_on_postgres() {
+    let Some(db) = TestDatabase::postgres() else {
         return;
     };
-    let tracking = place.open().await;
+    let tracking = db.open().await;
     tracking.export(&[submitted(1, 10)]).await.unwrap();
     let next = [submitted(7, 70)];
     let behind = TrackingError::Behind {
@@ -48,20 +48,20 @@ async fn books_older_than_their_cluster_go_on_without_what_was_lost_and_say_so_o
         first: 7,
     };
     assert_eq!(tracking.export(&next).await, Err(behind));
-    place.execute(manual(2, 7)).await;
+    db.execute(repair_sql(2, 7)).await;
     assert_eq!(tracking.export(&next).await, Ok(7));
-    let gap = tracking.books_gap(0, 7, 99).await.unwrap().unwrap();
+    let gap = tracking.accounting_gap(0, 7, 99).await.unwrap().unwrap();
     assert_eq!((gap.records, gap.since_us), (5, 10));
 }
 
 #[tokio::test]
-async fn books_are_cut_back_to_what_the_cluster_knows_and_nothing_tracked_is_lost_on_postgres() {
-    let Some(place) = Place::postgres() else {
+async fn repair_of_newer_database_preserves_tracked_runs_on_postgres() {
+    let Some(db) = TestDatabase::postgres() else {
         return;
     };
-    let tracking = place.open().await;
-    let lived: Vec<_> = (1..=4).map(|sequence| submitted(sequence, 10)).collect();
-    tracking.export(&lived).await.unwrap();
+    let tracking = db.open().await;
+    let original: Vec<_> = (1..=4).map(|sequence| submitted(sequence, 10)).collect();
+    tracking.export(&original).await.unwrap();
     let model = r#"{"s":1,"k":"model","name":"churn","framework":"x","manifest":{},"files":[]}"#;
     for run in ["run-1", "run-2", "run-3", "run-3.ab"] {
         let lines = Bytes::from(format!("{model}\n"));
@@ -76,16 +76,16 @@ async fn books_are_cut_back_to_what_the_cluster_knows_and_nothing_tracked_is_los
 
     // The snapshot was taken after record 2: the cluster makes another record 3.
     let restored = [submitted(2, 10), submitted(3, 99)];
-    let refused = tracking.export(&restored).await;
-    assert_eq!(refused, Err(TrackingError::OtherHistory { sequence: 3 }));
-    place.execute(manual(1, 3)).await;
+    let rejected = tracking.export(&restored).await;
+    assert_eq!(rejected, Err(TrackingError::Diverged { sequence: 3 }));
+    db.execute(repair_sql(1, 3)).await;
     assert_eq!(tracking.export(&restored).await, Ok(3));
     let entries = audit_after(&tracking, 0).await;
     let times: Vec<u64> = entries.iter().map(|entry| entry.at_us).collect();
     assert_eq!(times, [10, 10, 99]);
 
     assert_eq!(steps(&tracking, "a").await, [0, 1, 2]);
-    let mut runs = found(&tracking, &newest(10, None)).await.unwrap();
+    let mut runs = search_ids(&tracking, &newest(10, None)).await.unwrap();
     runs.sort();
     assert_eq!(runs, ["run-1", "run-2", "run-3", "run-3.ab"]);
     let model = tracking.model("churn").await.unwrap().unwrap();

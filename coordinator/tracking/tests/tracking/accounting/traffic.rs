@@ -1,6 +1,6 @@
 //! What served models were asked, in the books: once each, by model and time, and gone after a quarter.
 
-use crate::backends::{Place, on_each_database};
+use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{ModelName, OutboxBody, OutboxRecord, TrafficRow};
 
 on_each_database!(traffic_is_read_by_model_and_time_and_forgotten_after_a_quarter);
@@ -24,8 +24,8 @@ fn record(sequence: u64, model: &str, version: u64, minute: u64) -> OutboxRecord
     }
 }
 
-async fn traffic_is_read_by_model_and_time_and_forgotten_after_a_quarter(place: Place) {
-    let tracking = place.open().await;
+async fn traffic_is_queryable_and_expires_after_three_months(db: TestDatabase) {
+    let tracking = db.open().await;
     let records = [
         record(1, "churn", 1, 0),
         record(2, "churn", 1, 1),
@@ -35,7 +35,7 @@ async fn traffic_is_read_by_model_and_time_and_forgotten_after_a_quarter(place: 
     ];
     tracking.export(&records).await.unwrap();
     tracking.export(&records).await.unwrap();
-    let asked = async |since_us, until_us| {
+    let query = async |since_us, until_us| {
         let churn = ModelName::new("churn").unwrap();
         let rows = tracking.traffic(&churn, since_us, until_us, 10).await;
         let rows = rows.unwrap().into_iter();
@@ -43,10 +43,10 @@ async fn traffic_is_read_by_model_and_time_and_forgotten_after_a_quarter(place: 
             .collect::<Vec<_>>()
     };
     let all = [(1, 101), (1, 102), (2, 103), (2, 105)];
-    assert_eq!(asked(0, 9 * MINUTE_US).await, all);
-    let then = MINUTE_US + MINUTE_US / 2;
+    assert_eq!(query(0, 9 * MINUTE_US).await, all);
+    let instant_us = MINUTE_US + MINUTE_US / 2;
     assert_eq!(
-        asked(then, then).await,
+        query(instant_us, instant_us).await,
         [(1, 102), (2, 103)],
         "who answered just then"
     );
@@ -55,5 +55,5 @@ async fn traffic_is_read_by_model_and_time_and_forgotten_after_a_quarter(place: 
         .export(&[record(6, "churn", 3, quarter)])
         .await
         .unwrap();
-    assert_eq!(asked(0, u64::MAX >> 1).await, [(3, 106)]);
+    assert_eq!(query(0, u64::MAX >> 1).await, [(3, 106)]);
 }

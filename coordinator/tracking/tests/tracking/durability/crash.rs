@@ -1,30 +1,30 @@
 //! kill -9 in the middle of ingesting: what was acknowledged is there, nothing is there twice.
 
-use crate::backends::{Place, on_each_database};
-use crate::{append, numbered, points_line};
+use crate::backends::{TestDatabase, on_each_database};
+use crate::{append, point_at, points_line};
 use coordinator_tracking::{Database, Tracking};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 /// Folder of an SQLite, or URL of a PostgreSQL.
 const DATABASE: &str = "TRACKING_CRASH_DATABASE";
-const POINTS_A_RECORD: u64 = 37;
+const POINTS_PER_RECORD: u64 = 37;
 
 /// Not a test of its own: the process that the test below kills.
 #[tokio::test]
 #[ignore = "run by the test that kills it"]
 async fn ingest_until_killed() {
-    let Ok(given) = std::env::var(DATABASE) else {
+    let Ok(location) = std::env::var(DATABASE) else {
         return;
     };
-    let database = Database::postgres(&given).unwrap_or(Database::sqlite(given.as_ref()));
+    let database = Database::postgres(&location).unwrap_or(Database::sqlite(location.as_ref()));
     let tracking = Tracking::open(&database).await.unwrap();
     let mut next = append(&tracking, "w-1", "").await.unwrap().0 + 1;
     loop {
         // A sender that lost the answer sends the last record again.
         let from = next.saturating_sub(1).max(1);
         let lines: String = (from..next + 3)
-            .map(|at| points_line(at, "a", (at - 1) * POINTS_A_RECORD, POINTS_A_RECORD))
+            .map(|at| points_line(at, "a", (at - 1) * POINTS_PER_RECORD, POINTS_PER_RECORD))
             .collect();
         let (watermark, _) = append(&tracking, "w-1", &lines).await.unwrap();
         println!("acknowledged {watermark}");
@@ -34,10 +34,10 @@ async fn ingest_until_killed() {
 
 on_each_database!(what_was_acknowledged_survives_a_kill_and_nothing_is_doubled);
 
-async fn what_was_acknowledged_survives_a_kill_and_nothing_is_doubled(place: Place) {
-    let given = match &place {
-        Place::Sqlite(folder) => folder.path().as_os_str(),
-        Place::Postgres(url) => url.as_ref(),
+async fn acknowledged_records_survive_sigkill_without_duplicates(db: TestDatabase) {
+    let location = match &db {
+        TestDatabase::Sqlite(folder) => folder.path().as_os_str(),
+        TestDatabase::Postgres(url) => url.as_ref(),
     };
     for kill_after in [1, 3, 40, 9, 75] {
         let mut child = Command::new(std::env::current_exe().unwrap())
@@ -47,7 +47,7 @@ async fn what_was_acknowledged_survives_a_kill_and_nothing_is_doubled(place: Pla
                 "--ignored",
                 "--nocapture",
             ])
-            .env(DATABASE, given)
+            .env(DATABASE, location)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
@@ -68,7 +68,7 @@ async fn what_was_acknowledged_survives_a_kill_and_nothing_is_doubled(place: Pla
         child.wait().unwrap();
         assert!(seen >= kill_after, "the child ended by itself after {seen}");
 
-        let tracking = place.open().await;
+        let tracking = db.open().await;
         let watermark = append(&tracking, "w-1", "").await.unwrap().0;
         assert!(watermark >= acknowledged, "{watermark} < {acknowledged}");
         let series = tracking
@@ -76,12 +76,12 @@ async fn what_was_acknowledged_survives_a_kill_and_nothing_is_doubled(place: Pla
             .await
             .unwrap()
             .unwrap();
-        assert_eq!(series.count, watermark * POINTS_A_RECORD);
+        assert_eq!(series.count, watermark * POINTS_PER_RECORD);
         assert_eq!(series.points.len() as u64, series.count);
         assert!(
             (0..)
                 .zip(&series.points)
-                .all(|(at, point)| *point == numbered(at))
+                .all(|(at, point)| *point == point_at(at))
         );
         tracking.close().await;
     }

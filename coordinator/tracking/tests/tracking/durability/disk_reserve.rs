@@ -26,7 +26,7 @@ async fn concurrent_uploads_and_metrics_leave_the_reserve_free() {
         .with_reserve(reserve);
     let upload = |byte: u8, mib: usize| {
         let piece = Ok::<_, String>(Bytes::from(vec![byte; MIB]));
-        store.take(stream::iter(vec![piece; mib]), u64::MAX)
+        store.put_unhashed(stream::iter(vec![piece; mib]), u64::MAX)
     };
     assert!(matches!(upload(0, 12).await, Err(BlobError::DiskFull)));
     assert!(

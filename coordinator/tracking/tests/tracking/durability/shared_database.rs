@@ -2,7 +2,7 @@
 //! that come in through any member, and all of them killed at any point.
 
 use crate::accounting::audit::audit_after;
-use crate::backends::Place;
+use crate::backends::TestDatabase;
 use crate::{ana, points_line, steps};
 use bytes::Bytes;
 use coordinator_tracking::{Database, Tracking, TrackingError};
@@ -34,18 +34,18 @@ fn record(sequence: u64) -> OutboxRecord {
 /// How one member leads: each of its lives ends by a kill after so many microseconds, but the last.
 #[derive(Debug, Clone)]
 struct Leader {
-    lives_us: Vec<u64>,
+    lifetimes_us: Vec<u64>,
     batch: u64,
     /// How many acknowledged records it has not heard to be so.
-    behind: u64,
+    lag: u64,
 }
 
 fn leader() -> impl Strategy<Value = Leader> {
-    let lives = proptest::collection::vec(0..60_000_u64, 0..6);
-    (lives, 1..150_u64, 0..100_u64).prop_map(|(lives_us, batch, behind)| Leader {
-        lives_us,
+    let lifetimes = proptest::collection::vec(0..60_000_u64, 0..6);
+    (lifetimes, 1..150_u64, 0..100_u64).prop_map(|(lifetimes_us, batch, lag)| Leader {
+        lifetimes_us,
         batch,
-        behind,
+        lag,
     })
 }
 
@@ -53,14 +53,14 @@ impl Leader {
     /// A process of its own in all that matters: with its runtime every task ends where it stands, and
     /// its connections close without a word.
     fn lead(&self, database: &Database, acknowledged: &AtomicU64) {
-        let lives = self.lives_us.iter().copied().map(Duration::from_micros);
-        for life in lives.chain([Duration::from_secs(60)]) {
+        let lifetimes = self.lifetimes_us.iter().copied().map(Duration::from_micros);
+        for lifetime in lifetimes.chain([Duration::from_secs(60)]) {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
                 .unwrap();
             let exported = async { self.export(database, acknowledged).await };
-            let done = runtime.block_on(async { tokio::time::timeout(life, exported).await });
+            let done = runtime.block_on(async { tokio::time::timeout(lifetime, exported).await });
             if done.is_ok() {
                 return;
             }
@@ -75,8 +75,8 @@ impl Leader {
             if known == RECORDS {
                 return;
             }
-            let first = known.saturating_sub(self.behind) + 1;
-            let batch: Vec<_> = (first..=RECORDS.min(first + self.batch + self.behind))
+            let first = known.saturating_sub(self.lag) + 1;
+            let batch: Vec<_> = (first..=RECORDS.min(first + self.batch + self.lag))
                 .map(record)
                 .collect();
             let through = tracking.export(&batch).await.unwrap();
@@ -89,26 +89,26 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 25, ..ProptestConfig::default() })]
 
     #[test]
-    fn two_leaders_that_export_one_outbox_and_are_killed_neither_lose_nor_double_a_record_on_postgres(
+    fn competing_leaders_export_exactly_once_despite_crashes_on_postgres(
         leaders in [leader(), leader()],
     ) {
-        let Some(place) = Place::postgres() else {
+        let Some(db) = TestDatabase::postgres() else {
             return Ok(());
         };
-        let database = place.database();
+        let database = db.database();
         let acknowledged = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for leader in &leaders {
                 scope.spawn(|| leader.lead(&database, &acknowledged));
             }
         });
-        let found = audited(&database);
+        let found = audit_sequences(&database);
         prop_assert_eq!(found, (1..=RECORDS).collect::<Vec<_>>());
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn audited(database: &Database) -> Vec<u64> {
+async fn audit_sequences(database: &Database) -> Vec<u64> {
     let tracking = Tracking::open(database).await.unwrap();
     assert_eq!(tracking.export_watermark().await, Ok(RECORDS));
     let entries = audit_after(&tracking, 0).await;
@@ -119,10 +119,10 @@ async fn audited(database: &Database) -> Vec<u64> {
 /// journal to stand.
 async fn send(members: &[Tracking; 2], run: &str, writer: &str, line: impl Fn(u64) -> String) {
     const RECORDS: u64 = 40;
-    let through = async |member: &Tracking, at_once: u64| {
+    let through = async |member: &Tracking, batch_size: u64| {
         let mut watermark = 0;
         while watermark < RECORDS {
-            let lines: String = (watermark + 1..=RECORDS.min(watermark + at_once))
+            let lines: String = (watermark + 1..=RECORDS.min(watermark + batch_size))
                 .map(&line)
                 .collect();
             let sent = member
@@ -139,11 +139,11 @@ async fn send(members: &[Tracking; 2], run: &str, writer: &str, line: impl Fn(u6
 }
 
 #[tokio::test]
-async fn journals_sent_through_two_members_at_once_are_stored_once_and_in_order_on_postgres() {
-    let Some(place) = Place::postgres() else {
+async fn journals_sent_via_two_members_are_stored_once_on_postgres() {
+    let Some(db) = TestDatabase::postgres() else {
         return;
     };
-    let members = [place.open().await, place.open().await];
+    let members = [db.open().await, db.open().await];
     let model = |sequence| {
         format!(
             r#"{{"s":{sequence},"k":"model","name":"churn","framework":"sklearn","manifest":{{}},"files":[]}}"#

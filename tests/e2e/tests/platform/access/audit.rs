@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-fn books(platform: &Platform) -> PathBuf {
+fn database_path(platform: &Platform) -> PathBuf {
     platform
         .home()
         .join("data/coordinator/tracking/tracking.sqlite")
@@ -19,7 +19,7 @@ fn tamper(platform: &Platform, statement: &str) {
                           with sqlite3.connect(sys.argv[1], timeout=30) as books:\n    \
                           assert books.execute(sys.argv[2]).rowcount > 0";
     let mut python = Command::new("python3");
-    python.args(["-c", SCRIPT]).arg(books(platform));
+    python.args(["-c", SCRIPT]).arg(database_path(platform));
     finish(python.arg(statement)).expect(0);
 }
 
@@ -29,20 +29,20 @@ fn verify(platform: &Platform, code: i32) -> Value {
 }
 
 /// Waits until all that was done so far is in the books.
-fn settled(platform: &Platform) -> Value {
+fn wait_until_flushed(platform: &Platform) -> Value {
     eventually("the books have every entry", || {
         Some(verify(platform, 0)).filter(|verdict| verdict["waiting"] == 0)
     })
 }
 
 #[test]
-fn the_first_entry_that_was_tampered_with_is_named() {
+fn verify_reports_first_tampered_entry() {
     let platform = Platform::start();
     for tenant in ["blue", "red", "green"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
     }
-    let whole = settled(&platform);
-    assert_eq!(whole["holds"], true);
+    let intact = wait_until_flushed(&platform);
+    assert_eq!(intact["holds"], true);
     let text = platform.cli(&["audit", "verify"]);
     assert!(text.expect(0).contains("whole"), "{text:?}");
 
@@ -60,9 +60,9 @@ fn the_first_entry_that_was_tampered_with_is_named() {
     assert!(text.expect(1).contains("was changed"), "{text:?}");
 
     let actor = red["actor"].as_str().expect("an actor");
-    let mend = format!("UPDATE audit SET actor = '{actor}' WHERE subject = 'red'");
-    tamper(&platform, &mend);
-    settled(&platform);
+    let repair = format!("UPDATE audit SET actor = '{actor}' WHERE subject = 'red'");
+    tamper(&platform, &repair);
+    wait_until_flushed(&platform);
     tamper(&platform, "DELETE FROM audit WHERE subject = 'red'");
     let broken = verify(&platform, 1);
     assert_eq!(broken["first_misfit"]["sequence"], number, "{broken:#}");
@@ -70,9 +70,9 @@ fn the_first_entry_that_was_tampered_with_is_named() {
 }
 
 #[test]
-fn entries_on_their_way_are_counted_and_break_no_chain() {
+fn pending_entries_are_counted_and_chain_stays_valid() {
     let platform = Platform::start();
-    settled(&platform);
+    wait_until_flushed(&platform);
     // Another writer holds the books: nothing can be added, and everything can be read.
     const HOLD: &str = "import sqlite3, sys\n\
                         books = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=30)\n\
@@ -81,15 +81,15 @@ fn entries_on_their_way_are_counted_and_break_no_chain() {
                         sys.stdin.read()";
     let mut holder = Command::new("python3")
         .args(["-c", HOLD])
-        .arg(books(&platform))
+        .arg(database_path(&platform))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .expect("python3");
-    let mut said = String::new();
+    let mut line = String::new();
     let stdout = holder.stdout.take().expect("its output");
-    BufReader::new(stdout).read_line(&mut said).expect("a line");
-    assert_eq!(said.trim(), "held");
+    BufReader::new(stdout).read_line(&mut line).expect("a line");
+    assert_eq!(line.trim(), "held");
     platform.cli(&["tenants", "create", "late"]).expect(0);
     let verdict = verify(&platform, 0);
     assert!(verdict["waiting"].as_u64() > Some(0), "{verdict:#}");
@@ -105,11 +105,11 @@ fn entries_on_their_way_are_counted_and_break_no_chain() {
         let listed = platform.cli(&list);
         listed.expect(0).contains("tenant.create").then_some(())
     });
-    settled(&platform);
+    wait_until_flushed(&platform);
 }
 
 #[test]
-fn everyone_sees_what_they_did_and_an_administrator_exports_all_of_it() {
+fn members_see_own_entries_and_admin_exports_all() {
     let platform = Platform::start();
     let created = platform.cli(&["tokens", "create", "--user", "ada", "--json"]);
     let created = created.json();
@@ -118,10 +118,10 @@ fn everyone_sees_what_they_did_and_an_administrator_exports_all_of_it() {
     let ada = platform.http().with_token(Some(secret));
     let body = json!({ "spec": spec });
     let submitted = ada
-        .change("POST", "/v1/runs", "x", &body)
+        .send_json("POST", "/v1/runs", "x", &body)
         .expect("an answer");
     let run = submitted.expect_ok()["run"]["id"].clone();
-    settled(&platform);
+    wait_until_flushed(&platform);
 
     let own = platform.cli(&["--token", secret, "audit", "list", "--json"]);
     let own = own.json();
@@ -134,10 +134,10 @@ fn everyone_sees_what_they_did_and_an_administrator_exports_all_of_it() {
         &["audit", "export", "--actor", "agent:x"],
     ] {
         let with_token = [&["--token", secret, "--json"], arguments].concat();
-        let refused = platform.cli(&with_token).error(3);
-        assert_eq!(refused["code"], "forbidden", "{refused}");
-        let allowed = refused["allowed"].as_str().expect("what is allowed");
-        assert!(allowed.contains("platform-admin"), "{refused}");
+        let rejected = platform.cli(&with_token).error(3);
+        assert_eq!(rejected["code"], "forbidden", "{rejected}");
+        let allowed = rejected["allowed"].as_str().expect("what is allowed");
+        assert!(allowed.contains("platform-admin"), "{rejected}");
     }
 
     let lines = platform.cli(&["audit", "export", "--format", "jsonl"]);

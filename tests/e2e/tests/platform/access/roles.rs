@@ -2,11 +2,11 @@
 //! `coordinator/tests/api/authorization.rs`.
 
 use platform_e2e::platform::finish;
-use platform_e2e::{Http, Platform, eventually};
+use platform_e2e::{HttpClient, Platform, eventually};
 use serde_json::{Value, json};
 
 #[test]
-fn a_run_is_recorded_by_its_node_its_owner_and_a_tenant_admin_and_by_nobody_else() {
+fn only_node_owner_and_tenant_admin_can_write_run_journal() {
     let platform = Platform::start();
     let http = platform.http();
     let caller = |user: &str, role: &str| {
@@ -27,20 +27,20 @@ fn a_run_is_recorded_by_its_node_its_owner_and_a_tenant_admin_and_by_nobody_else
     let namesake = http.with_token(Some(created["secret"].as_str().unwrap()));
     let spec = json!({"name": "hers", "command": ["echo", "x"], "tags": {"team": "nlp"}});
     let submitted = owner
-        .change("POST", "/v1/runs", "k", &json!({ "spec": spec }))
+        .send_json("POST", "/v1/runs", "k", &json!({ "spec": spec }))
         .unwrap()
         .expect_ok();
     let run = submitted["run"]["id"].as_str().unwrap().to_owned();
     platform.wait_for_end(&run);
     assert_eq!(owner.get("/v1/cost")["rows"][0]["runs"], 1);
     assert_eq!(namesake.get("/v1/cost")["rows"], json!([]));
-    let append = |caller: &Http, writer: &str, key: &str| {
+    let append = |caller: &HttpClient, writer: &str, key: &str| {
         let path = format!("/v1/tracking/{run}/journal?writer={writer}");
         let line = format!("{{\"s\":1,\"k\":\"tags\",\"tags\":{{\"by\":\"{key}\"}}}}\n");
-        let answer = caller
+        let response = caller
             .send("POST", &path, Some(key), line.as_bytes())
             .unwrap();
-        (answer.status, answer.text())
+        (response.status, response.text())
     };
     let (status, text) = append(&colleague, "w-0000000000000001", "bob");
     assert_eq!(status, 403, "{text}");
@@ -66,7 +66,7 @@ fn a_run_is_recorded_by_its_node_its_owner_and_a_tenant_admin_and_by_nobody_else
 }
 
 #[test]
-fn a_wrong_token_says_what_to_do_and_exits_with_three() {
+fn invalid_token_prints_login_hint_and_exits_with_3() {
     let platform = Platform::start();
     let wrong = platform.cli(&["--token", "wrong", "ps"]);
     assert_eq!(wrong.code, 3, "{wrong:?}");
@@ -78,12 +78,12 @@ fn a_wrong_token_says_what_to_do_and_exits_with_three() {
         std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(&file).unwrap().permissions());
     assert_eq!(mode & 0o777, 0o600, "the token is for its user alone");
     // `--url` alone does not carry the token of the file to a stranger.
-    let stranger = platform.cli(&["--url", "http://127.0.0.1:9", "ps"]);
-    assert_eq!(stranger.code, 3, "{stranger:?}");
+    let other_server = platform.cli(&["--url", "http://127.0.0.1:9", "ps"]);
+    assert_eq!(other_server.code, 3, "{other_server:?}");
 }
 
 #[test]
-fn a_run_asks_as_whoever_submitted_it_and_reads_none_of_the_platforms_tokens() {
+fn run_acts_as_submitter_and_cannot_read_platform_tokens() {
     let platform = Platform::start();
     let user = ["--user", "ana", "--role", "member"];
     let created = platform.cli(&[&["--json", "tokens", "create"][..], &user].concat());
@@ -94,30 +94,33 @@ fn a_run_asks_as_whoever_submitted_it_and_reads_none_of_the_platforms_tokens() {
          cat '{home}/client.json' /proc/{process}/root'{home}/client.json' && echo READ; echo \"in $HOME\"",
         program = program.display(),
         home = platform.home().display(),
-        process = platform.process().unwrap(),
+        process = platform.pid().unwrap(),
     );
     for token in [Some(token), None] {
         let user = if token.is_some() { "ana" } else { "" };
         let mut run = platform.command(&["run", "-q", "--gpus", "0", "--tag", "team=a"]);
         run.args(token.iter().flat_map(|token| ["--token", token]));
         run.args(["--", "sh", "-c", &script]);
-        let ended = platform_e2e::finish(&mut run);
-        let said = ended.expect(0);
-        let whoami: Value = serde_json::Deserializer::from_str(said)
+        let output = platform_e2e::finish(&mut run);
+        let stdout = output.expect(0);
+        let whoami: Value = serde_json::Deserializer::from_str(stdout)
             .into_iter()
             .next()
             .unwrap()
             .unwrap();
-        assert_eq!(whoami["role"], "member", "{said}");
-        assert!(whoami["user"].as_str().unwrap().contains(user), "{said}");
-        assert!(!said.contains("MADE") && !said.contains("READ"), "{said}");
-        let is_in_own = said.contains("/homes/default/ana");
-        assert_eq!(is_in_own, user == "ana", "{said}");
+        assert_eq!(whoami["role"], "member", "{stdout}");
+        assert!(whoami["user"].as_str().unwrap().contains(user), "{stdout}");
+        assert!(
+            !stdout.contains("MADE") && !stdout.contains("READ"),
+            "{stdout}"
+        );
+        let is_in_own = stdout.contains("/homes/default/ana");
+        assert_eq!(is_in_own, user == "ana", "{stdout}");
     }
 }
 
 #[test]
-fn newcomers_join_a_team_by_its_link_with_tokens_of_their_own() {
+fn invitation_link_gives_new_users_their_own_tokens() {
     let platform = Platform::start();
     platform.cli(&["tenants", "create", "nlp"]).expect(0);
     let invited = platform.cli(&["invite", "--tenant", "nlp", "--json"]);
@@ -127,9 +130,9 @@ fn newcomers_join_a_team_by_its_link_with_tokens_of_their_own() {
         let mut command = platform.command(arguments);
         finish(command.env("PLATFORM_HOME", platform.folder().join("newcomer")))
     };
-    let welcomed = newcomer(&["login", &link, "--user", "ana", "--json"]).json();
+    let login = newcomer(&["login", &link, "--user", "ana", "--json"]).json();
     assert_eq!(
-        (&welcomed["user"], &welcomed["tenant"], &welcomed["role"]),
+        (&login["user"], &login["tenant"], &login["role"]),
         (&json!("ana"), &json!("nlp"), &json!("member"))
     );
     newcomer(&["ps"]).expect(0);
@@ -140,8 +143,8 @@ fn newcomers_join_a_team_by_its_link_with_tokens_of_their_own() {
     eventually("the audit tells who has joined and logged in", || {
         let audit = platform.http().get("/v1/audit?limit=20");
         let entries = audit["entries"].as_array()?;
-        let did = |action: &str| entries.iter().any(|entry| entry["action"] == action);
-        (did("invitation.accept") && did("user.login")).then_some(())
+        let has_action = |action: &str| entries.iter().any(|entry| entry["action"] == action);
+        (has_action("invitation.accept") && has_action("user.login")).then_some(())
     });
     let id = invited["token"]["id"].as_str().expect("an id");
     platform.cli(&["tokens", "revoke", id]).expect(0);

@@ -1,6 +1,6 @@
 //! Secrets from the command line to a script, and exceptions of a tenant from an administrator to a container.
 
-use crate::nodes::docker::{IMAGE, with_engine};
+use crate::nodes::docker::{IMAGE, start_with_docker};
 use platform_e2e::Platform;
 use platform_e2e::platform::finish;
 use std::fs::{self, File};
@@ -11,32 +11,32 @@ const VALUE: &str = "hf_5ecret-of-nlp";
 const SCRIPT: &str = "import engineersofai_platform as platform\n\
                       print('read', platform.secret('HF_TOKEN')[::-1])\n";
 
-pub fn set_by_pipe(platform: &Platform, name: &str) {
+pub fn set_secret_from_stdin(platform: &Platform, name: &str) {
     let path = platform.folder().join("value");
     fs::write(&path, format!("{VALUE}\n")).expect("a file");
     let mut set = platform.command(&["secrets", "set", name]);
-    let told = set.stdin(File::open(&path).expect("the file")).output();
-    let told = String::from_utf8(told.expect("it starts").stdout).expect("text");
-    assert!(told.contains("--secret HF_TOKEN"), "{told}");
+    let output = set.stdin(File::open(&path).expect("the file")).output();
+    let output = String::from_utf8(output.expect("it starts").stdout).expect("text");
+    assert!(output.contains("--secret HF_TOKEN"), "{output}");
     fs::remove_file(path).expect("it was there");
 }
 
 #[test]
-fn a_secret_reaches_the_script_that_asked_for_it_and_is_nowhere_else() {
+fn secret_reaches_requesting_script_and_does_not_leak() {
     let mut platform = Platform::start();
     let folder = platform.code("secretive", &[("train.py", SCRIPT)]);
     let run = |platform: &Platform| {
-        let asked = ["run", "--tag", "team=nlp", "--secret", "HF_TOKEN"];
-        platform.cli_in(&folder, &[&asked[..], &["train.py"]].concat())
+        let args = ["run", "--tag", "team=nlp", "--secret", "HF_TOKEN"];
+        platform.cli_in(&folder, &[&args[..], &["train.py"]].concat())
     };
-    let refused = run(&platform);
-    let told = &refused.stderr;
+    let rejected = run(&platform);
+    let output = &rejected.stderr;
     assert!(
-        refused.code != 0 && told.contains("platform secrets set"),
-        "{told}"
+        rejected.code != 0 && output.contains("platform secrets set"),
+        "{output}"
     );
 
-    set_by_pipe(&platform, "HF_TOKEN");
+    set_secret_from_stdin(&platform, "HF_TOKEN");
     let backwards: String = VALUE.chars().rev().collect();
     let read = format!("read {backwards}");
     assert!(run(&platform).expect(0).contains(&read));
@@ -47,12 +47,12 @@ fn a_secret_reaches_the_script_that_asked_for_it_and_is_nowhere_else() {
             .arg(&data),
     );
     assert_eq!(found.stdout, "", "on no disk: {found:?}");
-    for told in [
+    for output in [
         platform.cli(&["secrets", "list", "--json"]),
         platform.cli(&["audit", "list", "--json"]),
         platform.cli(&["runs", "list", "--json"]),
     ] {
-        assert!(told.expect(0).contains("HF_TOKEN") && !told.stdout.contains(VALUE));
+        assert!(output.expect(0).contains("HF_TOKEN") && !output.stdout.contains(VALUE));
     }
 
     platform.crash_and_restart();
@@ -62,12 +62,12 @@ fn a_secret_reaches_the_script_that_asked_for_it_and_is_nowhere_else() {
 }
 
 #[test]
-fn a_tenant_of_which_an_administrator_says_why_may_change_the_files_of_its_images() {
-    let Some(platform) = with_engine() else {
+fn writable_root_exception_requires_reason_and_can_be_revoked() {
+    let Some(platform) = start_with_docker() else {
         return;
     };
-    let asked = ["run", "--tag", "team=nlp", "--image", IMAGE, "--", "touch"];
-    let run = || platform.cli(&[&asked[..], &["/opened"]].concat());
+    let args = ["run", "--tag", "team=nlp", "--image", IMAGE, "--", "touch"];
+    let run = || platform.cli(&[&args[..], &["/opened"]].concat());
     assert_ne!(run().code, 0, "the image is read-only");
     let reason = ["--reason", "the simulator writes beside its own program"];
     let allow = ["tenants", "allow", "default", "writable-root"];

@@ -4,7 +4,7 @@
 use crate::main_job::points;
 use platform_e2e::random::Random;
 use platform_e2e::wait::eventually;
-use platform_e2e::{Http, Options, Platform};
+use platform_e2e::{HttpClient, Options, Platform};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ const KILLS: u64 = 20;
 const POINTS: i64 = 200;
 
 /// Logs a series whose every value is known, slowly enough that crashes fall into it.
-const LOGS: &str = r#"
+const LOGGING_SCRIPT: &str = r#"
 import sys, time
 import engineersofai_platform as platform
 with platform.training_run() as run:
@@ -28,14 +28,14 @@ with platform.training_run() as run:
 "#;
 
 /// What one run does and how it must end.
-struct Expected {
+struct RunCase {
     key: String,
     spec: Value,
     exit_code: i64,
     logs_points: bool,
 }
 
-fn batch(random: &mut Random, marks: &Path, script: &Path) -> Vec<Expected> {
+fn batch(random: &mut Random, marks: &Path, script: &Path) -> Vec<RunCase> {
     (0..RUNS)
         .map(|number| {
             let logs_points = number % 4 == 0;
@@ -61,16 +61,18 @@ fn batch(random: &mut Random, marks: &Path, script: &Path) -> Vec<Expected> {
                 1 => spec["gpus"] = json!(1),
                 _ => spec["gpus"] = json!(2),
             }
-            Expected { key: format!("key-{number}"), spec, exit_code, logs_points }
+            RunCase { key: format!("key-{number}"), spec, exit_code, logs_points }
         })
         .collect()
 }
 
 /// Submits until it is acknowledged: no answer means unknown, so the same key is asked again.
-fn submit_until_acknowledged(http: &Http, expected: &Expected) -> String {
+fn submit_until_acknowledged(http: &HttpClient, expected: &RunCase) -> String {
     eventually("a submit is acknowledged", || {
         let body = json!({ "spec": expected.spec });
-        let reply = http.change("POST", "/v1/runs", &expected.key, &body).ok()?;
+        let reply = http
+            .send_json("POST", "/v1/runs", &expected.key, &body)
+            .ok()?;
         match reply.status {
             200 => Some(reply.json()["run"]["id"].as_str()?.to_owned()),
             // Not yet elected, or its store not open yet.
@@ -81,7 +83,7 @@ fn submit_until_acknowledged(http: &Http, expected: &Expected) -> String {
 }
 
 #[test]
-fn twenty_kills_during_fifty_runs_lose_nothing_and_double_nothing() {
+fn repeated_crashes_neither_lose_nor_duplicate_runs() {
     let mut random = Random::seeded("crash");
     let mut platform = Platform::start_with(Options {
         devices: vec!["2xA100-80G".to_owned(), "2xT4-16G".to_owned()],
@@ -89,7 +91,9 @@ fn twenty_kills_during_fifty_runs_lose_nothing_and_double_nothing() {
     });
     let marks = platform.folder().join("marks");
     std::fs::create_dir_all(&marks).unwrap();
-    let script = platform.code("logs", &[("logs.py", LOGS)]).join("logs.py");
+    let script = platform
+        .code("logs", &[("logs.py", LOGGING_SCRIPT)])
+        .join("logs.py");
     let batch = batch(&mut random, &marks, &script);
     let http = platform.http();
     let acknowledged: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
@@ -115,12 +119,12 @@ fn twenty_kills_during_fifty_runs_lose_nothing_and_double_nothing() {
             platform.launch();
             // Two in three times it may become ready first; else the next kill hits its start.
             if random.between(0, 3) > 0 {
-                platform.ready();
+                platform.wait_until_ready();
             }
         }
     });
     assert!(submitted.load(Ordering::Acquire));
-    platform.ready();
+    platform.wait_until_ready();
     let acknowledged = acknowledged.into_inner().unwrap();
     assert_eq!(acknowledged.len() as u64, RUNS);
     println!(
@@ -195,7 +199,7 @@ fn twenty_kills_during_fifty_runs_lose_nothing_and_double_nothing() {
     let expected: Vec<u64> = (1..=versions.len() as u64).collect();
     assert_eq!(versions, expected, "every version was given once");
 
-    the_books_balance(&platform, runs);
+    assert_costs_consistent(&platform, runs);
     println!(
         "crash: everything accounted for after {:?}",
         started.elapsed()
@@ -203,7 +207,7 @@ fn twenty_kills_during_fifty_runs_lose_nothing_and_double_nothing() {
 }
 
 /// The cost report, the run views and the attempts' own times tell the same microseconds.
-fn the_books_balance(platform: &Platform, runs: &[Value]) {
+fn assert_costs_consistent(platform: &Platform, runs: &[Value]) {
     let report = platform.http().get("/v1/cost?by=run");
     let rows: BTreeMap<&str, &Value> = report["rows"]
         .as_array()

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 #[test]
-fn a_second_instance_on_the_same_data_is_refused_and_hurts_nothing() {
+fn rejects_second_instance_on_same_data_folder() {
     let platform = Platform::start();
     let second = platform.cli(&["up", "--listen", "127.0.0.1:0", "--devices", "1xA100-80G"]);
     assert_eq!(second.code, 1, "{second:?}");
@@ -27,32 +27,32 @@ fn a_second_instance_on_the_same_data_is_refused_and_hurts_nothing() {
 }
 
 #[test]
-fn a_taken_port_and_an_address_beyond_loopback_are_refused_in_words() {
+fn rejects_busy_port_public_address_and_invalid_devices() {
     let platform = Platform::prepare(Options::default());
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let refused = platform.cli(&["up", "--listen", &address]);
-    assert_eq!(refused.code, 1, "{refused:?}");
+    let rejected = platform.cli(&["up", "--listen", &address]);
+    assert_eq!(rejected.code, 1, "{rejected:?}");
     assert!(
-        refused.stderr.contains(&address) && refused.stderr.contains("--listen"),
-        "{refused:?}"
+        rejected.stderr.contains(&address) && rejected.stderr.contains("--listen"),
+        "{rejected:?}"
     );
-    let refused = platform.cli(&["up", "--listen", "0.0.0.0:0"]);
-    assert!([1, 2].contains(&refused.code), "{refused:?}");
+    let rejected = platform.cli(&["up", "--listen", "0.0.0.0:0"]);
+    assert!([1, 2].contains(&rejected.code), "{rejected:?}");
     assert!(
-        refused.stderr.contains("TLS") && refused.stderr.contains("127.0.0.1:0"),
-        "{refused:?}"
+        rejected.stderr.contains("TLS") && rejected.stderr.contains("127.0.0.1:0"),
+        "{rejected:?}"
     );
-    let refused = platform.cli(&["up", "--listen", "127.0.0.1:0", "--devices", "many"]);
-    assert!([1, 2].contains(&refused.code), "{refused:?}");
+    let rejected = platform.cli(&["up", "--listen", "127.0.0.1:0", "--devices", "many"]);
+    assert!([1, 2].contains(&rejected.code), "{rejected:?}");
     assert!(
-        refused.stderr.contains("8xA100-80G"),
-        "shows how it is written: {refused:?}"
+        rejected.stderr.contains("8xA100-80G"),
+        "shows how it is written: {rejected:?}"
     );
 }
 
 #[test]
-fn a_restart_keeps_tokens_runs_policy_and_books() {
+fn restart_preserves_tokens_runs_policy_and_costs() {
     let mut platform = Platform::start();
     let folder = platform.code("work", &[("train.py", "print('kept')\n")]);
     platform
@@ -73,7 +73,7 @@ fn a_restart_keeps_tokens_runs_policy_and_books() {
     let status = platform.stop(Signal::TERM);
     assert_eq!(code(status), 0, "{}", platform.log());
     platform.launch();
-    platform.ready();
+    platform.wait_until_ready();
     let after = (
         platform.run("run-1"),
         platform.http().get("/v1/policy"),
@@ -97,7 +97,7 @@ fn a_restart_keeps_tokens_runs_policy_and_books() {
 }
 
 #[test]
-fn a_run_that_lives_through_a_crash_ends_with_its_own_exit_code_and_its_whole_log() {
+fn run_survives_crash_with_exit_code_and_complete_log() {
     let mut platform = Platform::start();
     let go = platform.folder().join("go");
     let script = format!(
@@ -116,9 +116,9 @@ fn a_run_that_lives_through_a_crash_ends_with_its_own_exit_code_and_its_whole_lo
         .spawn()
         .unwrap();
     platform.crash_and_restart();
-    let held = platform.run(&id);
-    assert_eq!(held["state"], "running", "{held:#}");
-    assert_eq!(held["attempts"].as_array().unwrap().len(), 1);
+    let running = platform.run(&id);
+    assert_eq!(running["state"], "running", "{running:#}");
+    assert_eq!(running["attempts"].as_array().unwrap().len(), 1);
     std::fs::write(&go, "").unwrap();
     let ended = platform.wait_for_end(&id);
     assert_eq!(
@@ -159,13 +159,13 @@ fn a_run_that_lives_through_a_crash_ends_with_its_own_exit_code_and_its_whole_lo
             .then_some(())
     });
     platform.launch();
-    platform.ready();
+    platform.wait_until_ready();
     let ended = platform.wait_for_end(&id);
     assert_eq!(ended["exit_code"].as_i64(), Some(9), "{ended:#}");
 }
 
 #[test]
-fn ctrl_c_detaches_and_the_run_goes_on() {
+fn ctrl_c_detaches_without_stopping_run() {
     let platform = Platform::start();
     let go = platform.folder().join("go");
     let script = format!(
@@ -190,11 +190,11 @@ fn ctrl_c_detaches_and_the_run_goes_on() {
     assert_eq!(&first, b"up\n");
     signal(attached.id(), Signal::INT);
     let output = attached.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(code(output.status), 130, "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(code(output.status), 130, "{stderr}");
     assert!(
-        said.contains("platform logs -f run-1"),
-        "the way back: {said}"
+        stderr.contains("platform logs -f run-1"),
+        "the way back: {stderr}"
     );
     // Its words may be here before the word that it runs.
     platform.wait_for("run-1", &["running"]);
@@ -203,7 +203,7 @@ fn ctrl_c_detaches_and_the_run_goes_on() {
 }
 
 #[test]
-fn stopping_the_platform_leaves_its_runs_and_the_next_one_adopts_them() {
+fn runs_survive_shutdown_and_are_adopted_on_restart() {
     let mut platform = Platform::start();
     let go = platform.folder().join("go");
     let script = format!(
@@ -217,14 +217,14 @@ fn stopping_the_platform_leaves_its_runs_and_the_next_one_adopts_them() {
     platform.wait_for(&id, &["running"]);
     assert_eq!(code(platform.stop(Signal::INT)), 0, "{}", platform.log());
     platform.launch();
-    platform.ready();
+    platform.wait_until_ready();
     assert_eq!(platform.run(&id)["state"], "running");
     std::fs::write(&go, "").unwrap();
     assert_eq!(platform.wait_for_end(&id)["exit_code"].as_i64(), Some(6));
 }
 
 #[test]
-fn a_log_without_a_newline_and_with_escapes_is_kept_whole_and_shown_harmless() {
+fn binary_log_is_stored_verbatim_and_sanitized_for_display() {
     let platform = Platform::start();
     let folder = platform.code(
         "work",
@@ -276,7 +276,7 @@ fn a_log_without_a_newline_and_with_escapes_is_kept_whole_and_shown_harmless() {
 }
 
 #[test]
-fn a_full_disk_is_said_clearly_and_nothing_acknowledged_is_lost() {
+fn full_disk_is_reported_and_loses_no_acknowledged_data() {
     if !require_mounts() {
         return;
     }
@@ -295,14 +295,14 @@ fn a_full_disk_is_said_clearly_and_nothing_acknowledged_is_lost() {
     platform.wait_for_end(&before);
 
     let filler = fill(small.path());
-    let refused = eventually("submits are refused", || {
+    let rejected = eventually("submits are refused", || {
         let reply = platform
             .http()
-            .change("POST", "/v1/runs", "during", &spec("during"))
+            .send_json("POST", "/v1/runs", "during", &spec("during"))
             .ok()?;
         (reply.status == 503).then_some(reply)
     });
-    let error = refused.json();
+    let error = rejected.json();
     assert_eq!(error["code"], "unavailable");
     assert!(
         error["message"].as_str().unwrap().contains("disk full"),
@@ -320,7 +320,7 @@ fn a_full_disk_is_said_clearly_and_nothing_acknowledged_is_lost() {
     let after = eventually("submits are taken again", || {
         let reply = platform
             .http()
-            .change("POST", "/v1/runs", "after", &spec("after"))
+            .send_json("POST", "/v1/runs", "after", &spec("after"))
             .ok()?;
         (reply.status == 200).then(|| reply.json()["run"]["id"].as_str().unwrap().to_owned())
     });
@@ -344,11 +344,11 @@ fn require_mounts() -> bool {
 }
 
 /// Mounts a file system that can be filled.
-fn small_disk(folder: &Path) -> Unmount {
+fn small_disk(folder: &Path) -> MountGuard {
     let mut mount = Command::new("mount");
     mount.args(["-t", "tmpfs", "-o", "size=160m", "tmpfs"]);
     finish(mount.arg(folder)).expect(0);
-    Unmount(folder.to_owned())
+    MountGuard(folder.to_owned())
 }
 
 /// Leaves no byte free.
@@ -361,18 +361,18 @@ fn fill(disk: &Path) -> PathBuf {
 }
 
 /// Unmounts whatever happens, after the processes on it have been ended.
-struct Unmount(PathBuf);
+struct MountGuard(PathBuf);
 
-impl Drop for Unmount {
+impl Drop for MountGuard {
     fn drop(&mut self) {
-        platform_e2e::platform::kill_all_of(&self.0);
+        platform_e2e::platform::kill_processes_using(&self.0);
         // Lazily: a process that was just killed may still be ending.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
 
 #[test]
-fn a_node_whose_disk_is_full_says_so_takes_nothing_new_and_loses_no_run() {
+fn node_with_full_disk_is_unschedulable_but_keeps_its_runs() {
     if !require_mounts() {
         return;
     }
@@ -388,9 +388,9 @@ fn a_node_whose_disk_is_full_says_so_takes_nothing_new_and_loses_no_run() {
             "fallback_pools": ["default"], "tags": {"team": "nlp"},
         })
     };
-    let waits = format!("until [ -e {} ]; do sleep 0.05; done; exit 4", go.display());
-    let held = platform.submit("held", &spec("held", waits));
-    platform.wait_for(&held, &["running"]);
+    let wait_script = format!("until [ -e {} ]; do sleep 0.05; done; exit 4", go.display());
+    let running = platform.submit("held", &spec("held", wait_script));
+    platform.wait_for(&running, &["running"]);
 
     let filler = fill(&folder);
     eventually("the node says what is wrong and what to do", || {
@@ -405,13 +405,13 @@ fn a_node_whose_disk_is_full_says_so_takes_nothing_new_and_loses_no_run() {
 
     std::fs::write(&go, "").unwrap();
     std::fs::remove_file(&filler).unwrap();
-    let ended = platform.wait_for_end(&held);
+    let ended = platform.wait_for_end(&running);
     let attempts = ended["attempts"].as_array().map(Vec::len);
     assert_eq!((&ended["exit_code"], attempts), (&json!(4), Some(1)));
 }
 
 #[test]
-fn a_node_whose_clock_jumps_loses_no_run_and_charges_nobody_for_days() {
+fn node_clock_jump_neither_loses_nor_overcharges_runs() {
     let platform = Platform::start();
     let (clock, go) = (
         platform.folder().join("clock"),
@@ -450,6 +450,6 @@ fn a_node_whose_clock_jumps_loses_no_run_and_charges_nobody_for_days() {
         ),
         (&json!(4), Some(1))
     );
-    let took_us = ended["ended_us"].as_u64().unwrap() - ended["submitted_us"].as_u64().unwrap();
-    assert!(took_us < 3_600_000_000, "{ended:#}");
+    let duration_us = ended["ended_us"].as_u64().unwrap() - ended["submitted_us"].as_u64().unwrap();
+    assert!(duration_us < 3_600_000_000, "{ended:#}");
 }

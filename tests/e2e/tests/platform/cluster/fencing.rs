@@ -4,7 +4,7 @@
 use platform_e2e::platform::{finish, signal};
 use platform_e2e::random::Random;
 use platform_e2e::{
-    Exclusive, Options, Platform, Proxy, SecondNode, Way, eventually, require_docker,
+    Direction, Options, OverlapProbe, Platform, Proxy, SecondNode, eventually, require_docker,
 };
 use rustix::process::Signal;
 use serde_json::json;
@@ -28,29 +28,29 @@ fn join(platform: &Platform, name: &str) -> (Proxy, SecondNode) {
 }
 
 #[test]
-fn a_run_is_gone_from_a_node_that_is_cut_off_dead_or_hung_before_it_starts_elsewhere() {
+fn run_on_unreachable_node_stops_before_restarting_elsewhere() {
     let platform = platform();
     let own = platform.home().join("data/agent");
     let nodes = ["cut-off", "dead", "hung"].map(|name| join(&platform, name));
     let runs = nodes.each_ref().map(|(_, node)| {
         let fence = json!({"mode": "fence"});
-        let run = Exclusive::submit(&platform, node.name(), node.name(), fence);
+        let run = OverlapProbe::submit(&platform, node.name(), node.name(), fence);
         run.wait_for_attempt(&platform, 1);
         run
     });
     let [(cut_off, _), (_, dead), (_, hung)] = &nodes;
-    cut_off.cut(Way::Up);
-    signal(dead.process(), Signal::KILL);
-    signal(hung.process(), Signal::STOP);
+    cut_off.block(Direction::Up);
+    signal(dead.pid(), Signal::KILL);
+    signal(hung.pid(), Signal::STOP);
     for (run, (_, node)) in runs.iter().zip(&nodes) {
         run.wait_for_attempt(&platform, 2);
-        let distance_ms = run.distance_ms((&node.data(), 1), &own);
-        println!("{}: {distance_ms:.0} ms apart", node.name());
-        assert!(distance_ms > 0.0, "{}: {distance_ms} ms", node.name());
+        let gap_ms = run.gap_ms((&node.data(), 1), &own);
+        println!("{}: {gap_ms:.0} ms apart", node.name());
+        assert!(gap_ms > 0.0, "{}: {gap_ms} ms", node.name());
     }
     // Back again, they are told of what is no longer theirs, and change nothing.
     cut_off.heal();
-    signal(hung.process(), Signal::CONT);
+    signal(hung.pid(), Signal::CONT);
     for (run, (_, node)) in runs.iter().zip(&nodes) {
         if node.name() != "dead" {
             node.wait_until_ready(&platform);
@@ -62,14 +62,14 @@ fn a_run_is_gone_from_a_node_that_is_cut_off_dead_or_hung_before_it_starts_elsew
 }
 
 #[test]
-fn a_container_is_gone_from_a_node_whose_agent_is_dead_before_its_run_starts_elsewhere() {
+fn container_of_dead_agent_stops_before_run_restarts_elsewhere() {
     if !require_docker() {
         return;
     }
     let platform = platform();
     // By its name the container is found among those of other tests.
     let own = format!("contained-{}", std::process::id());
-    let (_way, node) = join(&platform, &own);
+    let (_proxy, node) = join(&platform, &own);
     let spec = json!({
         "name": "contained", "command": ["sleep", "1000"], "image": "platform-test/busybox:1",
         "gpus": 1, "pool": own, "fallback_pools": ["default"], "tags": {"team": "nlp"},
@@ -83,7 +83,7 @@ fn a_container_is_gone_from_a_node_whose_agent_is_dead_before_its_run_starts_els
     };
     let status = || on_node("docker inspect --format {{.State.Status}} $container");
     assert_eq!(status().expect(0), "running\n");
-    signal(node.process(), Signal::KILL);
+    signal(node.pid(), Signal::KILL);
     let again = eventually("it runs elsewhere", || {
         let run = platform.run(&run);
         run["attempts"][1]["started_us"].is_u64().then_some(run)
@@ -117,9 +117,9 @@ fn kill_launcher(node: &SecondNode) {
 }
 
 #[test]
-fn a_launcher_that_was_started_with_a_run_knows_when_to_end_it() {
+fn respawned_launcher_enforces_lease() {
     let platform = platform();
-    let (_way, node) = join(&platform, "anew");
+    let (_proxy, node) = join(&platform, "anew");
     // There is one since the agent's start; the run brings another.
     eventually("the first launcher is there", || {
         node.data()
@@ -128,47 +128,47 @@ fn a_launcher_that_was_started_with_a_run_knows_when_to_end_it() {
             .then_some(())
     });
     kill_launcher(&node);
-    let run = Exclusive::submit(&platform, "anew", "anew", json!({"mode": "fence"}));
+    let run = OverlapProbe::submit(&platform, "anew", "anew", json!({"mode": "fence"}));
     run.wait_for_attempt(&platform, 1);
     // Before the next heartbeat could tell of a lease.
-    signal(node.process(), Signal::STOP);
+    signal(node.pid(), Signal::STOP);
     run.wait_for_attempt(&platform, 2);
-    signal(node.process(), Signal::CONT);
+    signal(node.pid(), Signal::CONT);
 }
 
 #[test]
-fn a_kept_run_lives_through_the_cut_and_one_that_waits_starts_again_on_its_node() {
+fn keep_mode_survives_partition_and_wait_mode_restarts_in_place() {
     let platform = platform();
-    let (to_kept, on_kept) = join(&platform, "kept");
-    let (to_waiting, on_waiting) = join(&platform, "waiting");
-    let kept = Exclusive::submit(&platform, "kept", "kept", json!({"mode": "keep"}));
-    let waiting = Exclusive::submit(&platform, "waiting", "waiting", json!({"mode": "wait"}));
-    kept.wait_for_attempt(&platform, 1);
-    waiting.wait_for_attempt(&platform, 1);
-    to_kept.cut(Way::Up);
-    to_waiting.cut(Way::Up);
-    let explained = |run: &Exclusive, words: &str| {
+    let (keep_proxy, keep_node) = join(&platform, "kept");
+    let (wait_proxy, wait_node) = join(&platform, "waiting");
+    let keep_run = OverlapProbe::submit(&platform, "kept", "kept", json!({"mode": "keep"}));
+    let wait_run = OverlapProbe::submit(&platform, "waiting", "waiting", json!({"mode": "wait"}));
+    keep_run.wait_for_attempt(&platform, 1);
+    wait_run.wait_for_attempt(&platform, 1);
+    keep_proxy.block(Direction::Up);
+    wait_proxy.block(Direction::Up);
+    let explained = |run: &OverlapProbe, expected: &str| {
         eventually(&format!("{} is explained", run.id), || {
             let explained = platform.cli(&["runs", "explain", &run.id]);
-            explained.expect(0).contains(words).then_some(())
+            explained.expect(0).contains(expected).then_some(())
         });
     };
-    explained(&kept, "platform nodes give-up kept");
-    explained(&waiting, "platform nodes give-up waiting");
-    assert_eq!(platform.run(&kept.id)["state"], "running");
-    assert_eq!(platform.run(&waiting.id)["state"], "queued");
+    explained(&keep_run, "platform nodes give-up kept");
+    explained(&wait_run, "platform nodes give-up waiting");
+    assert_eq!(platform.run(&keep_run.id)["state"], "running");
+    assert_eq!(platform.run(&wait_run.id)["state"], "queued");
 
-    to_waiting.heal();
-    waiting.wait_for_attempt(&platform, 2);
-    on_waiting.wait_until_ready(&platform);
-    let view = platform.run(&waiting.id);
+    wait_proxy.heal();
+    wait_run.wait_for_attempt(&platform, 2);
+    wait_node.wait_until_ready(&platform);
+    let view = platform.run(&wait_run.id);
     assert_eq!(view["attempts"][1]["members"][0]["node"], "waiting");
 
     // An operator's word moves what was kept; the node is off, as the word says.
-    signal(on_kept.process(), Signal::KILL);
-    platform_e2e::platform::kill_all_of(&on_kept.data());
+    signal(keep_node.pid(), Signal::KILL);
+    platform_e2e::platform::kill_processes_using(&keep_node.data());
     let given_up = ["nodes", "give-up", "kept", "--yes", "--reason", "burnt out"];
     platform.cli(&given_up).expect(0);
-    kept.wait_for_attempt(&platform, 2);
-    assert_eq!((kept.attempts(), waiting.attempts()), (2, 2));
+    keep_run.wait_for_attempt(&platform, 2);
+    assert_eq!((keep_run.attempts(), wait_run.attempts()), (2, 2));
 }

@@ -3,7 +3,7 @@
 
 use super::replication::{state, submit};
 use platform_e2e::platform::signal;
-use platform_e2e::{Administrator, Cluster, Did, History, eventually, linearizability};
+use platform_e2e::{AdminCli, Cluster, History, Operation, eventually, linearizability};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
@@ -15,26 +15,26 @@ const CLIENTS: usize = 3;
 const NEARLY_FULL_MIB: u64 = 32;
 
 /// Writes new values and reads them, until it is over.
-fn ask(
-    administrator: &Administrator,
+fn run_client(
+    administrator: &AdminCli,
     history: &History,
     next: &AtomicU64,
     written: &AtomicU64,
-    is_over: &AtomicBool,
+    stop: &AtomicBool,
 ) {
-    while !is_over.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         let value = next.fetch_add(1, Ordering::Relaxed);
-        let asked = history.now();
+        let start_ns = history.now();
         let write = ["budgets", "set", "measured", "--amount", &value.to_string()];
-        let is_answered = administrator.cli(&write).code == 0;
-        history.note(asked, Did::Write(value), is_answered);
-        written.fetch_add(u64::from(is_answered), Ordering::Relaxed);
+        let completed = administrator.cli(&write).code == 0;
+        history.record(start_ns, Operation::Write(value), completed);
+        written.fetch_add(u64::from(completed), Ordering::Relaxed);
 
-        let asked = history.now();
+        let start_ns = history.now();
         let read = administrator.cli(&["budgets", "show", "measured", "--json"]);
         if read.code == 0 {
             let amount = read.json()["amount_micro"].as_u64().unwrap();
-            history.note(asked, Did::Read(amount / 1_000_000), true);
+            history.record(start_ns, Operation::Read(amount / 1_000_000), true);
         }
     }
 }
@@ -44,8 +44,8 @@ fn ask(
 enum Fault {
     Killed,
     Stopped,
-    Unheard,
-    Deaf,
+    OutboundDropped,
+    InboundDropped,
     DiskNearlyFull,
     DiskFull,
 }
@@ -54,36 +54,36 @@ impl Fault {
     const ALL: [Fault; 6] = [
         Fault::Killed,
         Fault::Stopped,
-        Fault::Unheard,
-        Fault::Deaf,
+        Fault::OutboundDropped,
+        Fault::InboundDropped,
         Fault::DiskNearlyFull,
         Fault::DiskFull,
     ];
 
-    fn inflict(self, cluster: &mut Cluster, leader: u64) {
+    fn inject(self, cluster: &mut Cluster, leader: u64) {
         match self {
             Fault::Killed => cluster.kill(leader),
-            Fault::Stopped => signal(cluster.process(leader).unwrap(), Signal::STOP),
-            Fault::Unheard => cluster.silence(leader),
-            Fault::Deaf => cluster.deafen(leader),
+            Fault::Stopped => signal(cluster.pid(leader).unwrap(), Signal::STOP),
+            Fault::OutboundDropped => cluster.drop_outbound(leader),
+            Fault::InboundDropped => cluster.drop_inbound(leader),
             Fault::DiskNearlyFull => cluster.fill_disk(leader, NEARLY_FULL_MIB),
             Fault::DiskFull => cluster.fill_disk(leader, 0),
         }
     }
 
-    fn mend(self, cluster: &mut Cluster, leader: u64) {
+    fn repair(self, cluster: &mut Cluster, leader: u64) {
         match self {
             Fault::Killed => cluster.restart(leader),
-            Fault::Stopped => signal(cluster.process(leader).unwrap(), Signal::CONT),
-            Fault::Unheard | Fault::Deaf => cluster.heal(),
+            Fault::Stopped => signal(cluster.pid(leader).unwrap(), Signal::CONT),
+            Fault::OutboundDropped | Fault::InboundDropped => cluster.heal(),
             Fault::DiskNearlyFull | Fault::DiskFull => cluster.empty_disk(leader),
         }
     }
 }
 
 #[test]
-fn one_order_explains_every_answer_whatever_befalls_the_leaders() {
-    let Some(mut cluster) = Cluster::start_apart() else {
+fn history_is_linearizable_under_leader_faults() {
+    let Some(mut cluster) = Cluster::start_isolated() else {
         return;
     };
     for node in ["node-1", "node-2", "node-3"] {
@@ -93,52 +93,53 @@ fn one_order_explains_every_answer_whatever_befalls_the_leaders() {
     cluster
         .cli(&[&create[..], &["--amount", "1"]].concat())
         .expect(0);
-    let (history, next) = (History::of(1), AtomicU64::new(2));
+    let (history, next) = (History::new(1), AtomicU64::new(2));
     let written: [AtomicU64; CLIENTS] = std::array::from_fn(|_| AtomicU64::new(0));
-    let is_over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     let administrator = cluster.administrator();
     let ran = cluster.folder().join("ran");
     fs::create_dir(&ran).unwrap();
     let mut runs = Vec::new();
     thread::scope(|scope| {
         for written in &written {
-            scope.spawn(|| ask(&administrator, &history, &next, written, &is_over));
+            scope.spawn(|| run_client(&administrator, &history, &next, written, &stop));
         }
         // Also when something fails here, or the scope would wait for them for ever.
-        let _over = Over(&is_over);
+        let _stop_guard = StopOnDrop(&stop);
         for fault in Fault::ALL {
             // A second start of the same run would find the folder there and fail.
             let script = format!("mkdir {}/{fault:?}", ran.display());
             runs.push(submit(&cluster, "befallen", &script));
 
             let leader = cluster.leader();
-            let began = Instant::now();
-            fault.inflict(&mut cluster, leader);
+            let started = Instant::now();
+            fault.inject(&mut cluster, leader);
             eventually(&format!("{fault:?}: another leads"), || {
-                let heir = cluster.status()?["leader"].as_u64()?;
-                (heir != leader).then_some(())
+                let new_leader = cluster.status()?["leader"].as_u64()?;
+                (new_leader != leader).then_some(())
             });
-            let led = began.elapsed();
-            let so_far = || written.each_ref().map(|one| one.load(Ordering::Relaxed));
-            let before = so_far();
+            let elected = started.elapsed();
+            let write_counts = || written.each_ref().map(|one| one.load(Ordering::Relaxed));
+            let before = write_counts();
             eventually(&format!("{fault:?}: every client writes"), || {
-                let now = so_far();
+                let now = write_counts();
                 // The first may have been answered before the fault.
                 let writes = |one: usize| now[one] >= before[one] + 2;
                 (0..CLIENTS).all(writes).then_some(())
             });
-            let served = began.elapsed();
-            fault.mend(&mut cluster, leader);
-            cluster.wait_until_heard(leader);
-            let whole = began.elapsed();
+            let served = started.elapsed();
+            fault.repair(&mut cluster, leader);
+            cluster.wait_until_caught_up(leader);
+            let recovered = started.elapsed();
             println!(
-                "{fault:?}: another led after {led:.1?}, all were served after {served:.1?}, all well after {whole:.1?}"
+                "{fault:?}: another led after {elected:.1?}, all were served after {served:.1?}, all well after {recovered:.1?}"
             );
         }
     });
     let calls = history.calls();
     println!("{} calls", calls.len());
-    linearizability::judge(&calls).unwrap_or_else(|why| panic!("no order explains it: {why}"));
+    linearizability::check(&calls)
+        .unwrap_or_else(|reason| panic!("no order explains it: {reason}"));
     for run in &runs {
         eventually(&format!("{run} has succeeded"), || {
             let state = state(&cluster, run)?;
@@ -150,9 +151,9 @@ fn one_order_explains_every_answer_whatever_befalls_the_leaders() {
 }
 
 /// Says that it is over, however this ends.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -27,7 +27,7 @@ pub fn state(cluster: &Cluster, run: &str) -> Option<String> {
 }
 
 #[test]
-fn every_acknowledged_run_survives_the_kill_of_each_leader_and_runs_and_is_charged_once() {
+fn runs_execute_and_are_charged_once_across_leader_kills() {
     let server = Postgres::is_installed().then(Postgres::start).flatten();
     if server.is_none() {
         skip_part("the ledger check", "no PostgreSQL");
@@ -36,10 +36,14 @@ fn every_acknowledged_run_survives_the_kill_of_each_leader_and_runs_and_is_charg
     let mut cluster = Cluster::start_on(3, database.clone());
     cluster.join_node("node-7", "4xA100-80G");
     // A file to pack: the node fetches it from another coordinator than took it.
-    let notes = cluster.empty().join("notes.txt");
+    let notes = cluster.work_folder().join("notes.txt");
     fs::write(&notes, "packed").unwrap();
     // And a secret, which whoever leads can open.
-    fs::write(cluster.empty().join("platform.toml"), "secrets = ['KEY']").unwrap();
+    fs::write(
+        cluster.work_folder().join("platform.toml"),
+        "secrets = ['KEY']",
+    )
+    .unwrap();
     let set = ["secrets", "set", "KEY", "--from-file"];
     cluster
         .cli(&[&set[..], &[notes.to_str().unwrap()]].concat())
@@ -70,8 +74,8 @@ fn every_acknowledged_run_survives_the_kill_of_each_leader_and_runs_and_is_charg
     assert_eq!(fs::read_dir(&ran).unwrap().count(), runs.len());
     if let (Some(server), Some(database)) = (&server, &database) {
         let number = |statement| {
-            let answered = server.sql(database, statement);
-            answered.expect(0).trim().parse::<usize>().unwrap()
+            let output = server.sql(database, statement);
+            output.expect(0).trim().parse::<usize>().unwrap()
         };
         eventually("each run is in the ledger", || {
             (number("SELECT COUNT(DISTINCT run) FROM ledger") == runs.len()).then_some(())
@@ -85,7 +89,7 @@ fn every_acknowledged_run_survives_the_kill_of_each_leader_and_runs_and_is_charg
 }
 
 #[test]
-fn whoever_joins_needs_a_token_of_its_own_and_whoever_was_removed_stays_out() {
+fn join_requires_matching_token_and_removed_coordinator_is_replaceable() {
     let mut cluster = Cluster::start(3);
     let token = cluster.cli(&["cluster", "token", "--role", "agent", "--node", "node-7"]);
     let token = token.expect(0).trim().to_owned();
@@ -110,11 +114,11 @@ fn whoever_joins_needs_a_token_of_its_own_and_whoever_was_removed_stays_out() {
             .stderr
             .contains("this join token is for an agent")
     );
-    let elsewhere = format!("{}{}", &token[..token.len() - 4], "0000");
-    let refused = join(&elsewhere).stderr;
+    let foreign_token = format!("{}{}", &token[..token.len() - 4], "0000");
+    let rejected = join(&foreign_token).stderr;
     assert!(
-        refused.contains("the server belongs to another cluster"),
-        "{refused}"
+        rejected.contains("the server belongs to another cluster"),
+        "{rejected}"
     );
 
     let leader = cluster.leader();
@@ -133,10 +137,10 @@ fn whoever_joins_needs_a_token_of_its_own_and_whoever_was_removed_stays_out() {
 }
 
 /// Address of the blob without bytes.
-const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const EMPTY_BLOB_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 #[test]
-fn a_script_speaks_tls_to_whichever_coordinator_answers() {
+fn sdk_fails_over_between_coordinators_over_tls() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     cluster.kill(leader);
@@ -144,12 +148,12 @@ fn a_script_speaks_tls_to_whichever_coordinator_answers() {
     let mut urls = vec![cluster.url(leader)];
     urls.extend((1..=3).filter(|id| *id != leader).map(|id| cluster.url(id)));
     let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sdk/python");
-    let ask = |authority: &str| {
+    let run_script = |ca_override: &str| {
         let script = format!(
             "from engineersofai_platform import _settings; from engineersofai_platform._client import transport\n\
-             server = _settings.server()\n{authority}\n\
+             server = _settings.server()\n{ca_override}\n\
              print(transport.Client(server).call('GET', '/v1/whoami'))\n\
-             print(transport.Client(server).call('PUT', '/v1/blobs/{EMPTY}', b''))"
+             print(transport.Client(server).call('PUT', '/v1/blobs/{EMPTY_BLOB_SHA256}', b''))"
         );
         let mut python = Command::new("python3");
         python
@@ -160,18 +164,18 @@ fn a_script_speaks_tls_to_whichever_coordinator_answers() {
             .env("PLATFORM_TOKEN", cluster.token());
         finish(&mut python)
     };
-    let answered = ask("");
-    assert!(answered.stdout.starts_with("(200,"), "{answered:?}");
+    let output = run_script("");
+    assert!(output.stdout.starts_with("(200,"), "{output:?}");
     assert!(
-        answered.stdout.contains("(201,"),
-        "a copy of nothing: {answered:?}"
+        output.stdout.contains("(201,"),
+        "a copy of nothing: {output:?}"
     );
-    let stranger = ask("server.authority = None");
-    assert!(stranger.stderr.contains("Unreachable"), "{stranger:?}");
+    let without_ca = run_script("server.authority = None");
+    assert!(without_ca.stderr.contains("Unreachable"), "{without_ca:?}");
 }
 
 #[test]
-fn the_last_of_three_says_what_is_missing_and_goes_on_alone_when_an_operator_says_so_twice() {
+fn last_coordinator_reports_quorum_loss_and_recovers_with_force() {
     let mut cluster = Cluster::start(3);
     cluster.cli(&["tenants", "create", "nlp"]).expect(0);
     let leader = cluster.leader();
@@ -184,8 +188,8 @@ fn the_last_of_three_says_what_is_missing_and_goes_on_alone_when_an_operator_say
     assert_ne!(cluster.leader(), leader);
     // Without a common database, the next leader has not what the first recorded.
     for report in [&["cost"][..], &["audit", "list"], &["models", "list"]] {
-        let said = cluster.cli(report);
-        assert!(said.stderr.contains("--database"), "{said:?}");
+        let expected = cluster.cli(report);
+        assert!(expected.stderr.contains("--database"), "{expected:?}");
         let json = cluster.cli(&[report, &["--json"]].concat()).json();
         assert_eq!(json["missing"]["other_coordinators"], true, "{json:#}");
     }
@@ -193,8 +197,8 @@ fn the_last_of_three_says_what_is_missing_and_goes_on_alone_when_an_operator_say
     cluster.kill(third);
     let status = cluster.cli(&["cluster", "status"]);
     assert_eq!(status.code, 6, "{status:?}");
-    for said in [&cluster.url(third)["https://".len()..], "cluster recover"] {
-        assert!(status.stderr.contains(said), "{status:?}");
+    for expected in [&cluster.url(third)["https://".len()..], "cluster recover"] {
+        assert!(status.stderr.contains(expected), "{status:?}");
     }
     cluster.kill(survivor);
     let data = cluster.data(survivor);
@@ -206,9 +210,9 @@ fn the_last_of_three_says_what_is_missing_and_goes_on_alone_when_an_operator_say
         "--data",
         data.to_str().unwrap(),
     ];
-    let asked = cluster.cli(&recover);
-    assert_eq!(asked.code, 2, "{asked:?}");
-    assert!(asked.stdout.contains("is lost"), "{asked:?}");
+    let unconfirmed = cluster.cli(&recover);
+    assert_eq!(unconfirmed.code, 2, "{unconfirmed:?}");
+    assert!(unconfirmed.stdout.contains("is lost"), "{unconfirmed:?}");
     cluster
         .cli(&[&recover[..], &["--force"]].concat())
         .expect(0);
@@ -219,7 +223,7 @@ fn the_last_of_three_says_what_is_missing_and_goes_on_alone_when_an_operator_say
 }
 
 #[test]
-fn a_backup_begins_a_new_cluster_with_the_same_tokens_and_runs() {
+fn restored_snapshot_preserves_tokens_and_runs() {
     let mut cluster = Cluster::start(1);
     cluster.join_node("node-7", "4xA100-80G");
     let run = submit(&cluster, "kept", "true");
@@ -239,87 +243,93 @@ fn a_backup_begins_a_new_cluster_with_the_same_tokens_and_runs() {
         saved
     );
     let bytes = fs::read(file).unwrap();
-    let cut = cluster.folder().join("cut");
-    fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
-    let refused = cluster.cli(&["cluster", "snapshot", "inspect", cut.to_str().unwrap()]);
-    assert_eq!(refused.code, 1, "{}", refused.stderr);
+    let truncated = cluster.folder().join("cut");
+    fs::write(&truncated, &bytes[..bytes.len() - 1]).unwrap();
+    let rejected = cluster.cli(&[
+        "cluster",
+        "snapshot",
+        "inspect",
+        truncated.to_str().unwrap(),
+    ]);
+    assert_eq!(rejected.code, 1, "{}", rejected.stderr);
 
-    cluster.replace_first_by(file);
+    cluster.restore_from_backup(file);
     assert_eq!(state(&cluster, &run).as_deref(), Some("succeeded"));
 }
 
 #[test]
-fn a_node_is_installed_whole_or_not_at_all_and_joins_again_by_a_token_alone() {
+fn agent_install_is_atomic_and_rejoins_with_only_a_token() {
     let cluster = Cluster::start(1);
     let machine = cluster.folder().join("machine");
     let token = || {
         let token = cluster.cli(&["cluster", "token", "--role", "agent", "--node", "node-7"]);
         token.expect(0).trim().to_owned()
     };
-    let install_by = |token: &str, more: &[&str]| {
+    let install_with = |token: &str, extra_args: &[&str]| {
         let administrator = cluster.administrator();
         let mut command = administrator.command(&["agent", "install", "--join", token, "--root"]);
-        command.arg(&machine).args(more);
+        command.arg(&machine).args(extra_args);
         finish(command.env_remove("PLATFORM_URL"))
     };
-    let install = |more: &[&str]| install_by(&token(), more);
+    let install = |extra_args: &[&str]| install_with(&token(), extra_args);
     install(&[]).expect(2);
     assert!(!machine.exists(), "nobody knew where the coordinators are");
     let url = cluster.url(1);
     // Under another name nobody would listen to it: the same command again is told so, too.
     let used = token();
     for _ in 0..2 {
-        let otherwise = install_by(&used, &["--url", &url, "--node", "gpu07"]);
-        otherwise.expect(2);
-        assert!(otherwise.stderr.contains("--node node-7"), "{otherwise:?}");
+        let mismatch = install_with(&used, &["--url", &url, "--node", "gpu07"]);
+        mismatch.expect(2);
+        assert!(mismatch.stderr.contains("--node node-7"), "{mismatch:?}");
     }
     assert!(!machine.join("etc").exists(), "nothing is installed");
-    install_by(&used, &["--url", &url]).expect(0);
+    install_with(&used, &["--url", &url]).expect(0);
 
-    let card = machine.join("var/lib/engineersofai-platform/data/agent/member/member.json");
-    let read = || serde_json::from_slice::<Value>(&fs::read(&card).unwrap()).unwrap();
+    let membership_file =
+        machine.join("var/lib/engineersofai-platform/data/agent/member/member.json");
+    let read = || serde_json::from_slice::<Value>(&fs::read(&membership_file).unwrap()).unwrap();
     let mut old = read();
     old["certified_us"] = 1.into();
-    fs::write(&card, old.to_string()).unwrap();
+    fs::write(&membership_file, old.to_string()).unwrap();
     install(&[]).expect(0);
     assert!(read()["certified_us"].as_u64() > Some(1));
-    fs::write(&card, "{").unwrap();
+    fs::write(&membership_file, "{").unwrap();
     install(&["--replace"]).expect(0);
     assert!(read()["certified_us"].as_u64() > Some(1));
 
     // It is a member: other settings need no other token.
-    install_by(&used, &["--replace", "--pool", "a100"]).expect(0);
-    let otherwise = install(&["--replace", "--node", "gpu07"]);
-    otherwise.expect(2);
+    install_with(&used, &["--replace", "--pool", "a100"]).expect(0);
+    let mismatch = install(&["--replace", "--node", "gpu07"]);
+    mismatch.expect(2);
     let hint = "--node node-7 --replace";
-    assert!(otherwise.stderr.contains(hint), "{otherwise:?}");
+    assert!(mismatch.stderr.contains(hint), "{mismatch:?}");
 }
 
 #[test]
-fn a_node_that_dies_as_it_renews_its_certificate_is_a_member_all_the_same() {
+fn node_rejoins_after_crash_during_certificate_renewal() {
     let mut cluster = Cluster::start(1);
     cluster.join_node("node-7", "1xT4");
-    let card = cluster.folder().join("agent-node-7/member/member.json");
-    let read = || serde_json::from_slice::<Value>(&fs::read(&card).unwrap()).unwrap();
+    let membership_file = cluster.folder().join("agent-node-7/member/member.json");
+    let read = || serde_json::from_slice::<Value>(&fs::read(&membership_file).unwrap()).unwrap();
     let certified_us = || read()["certified_us"].as_u64().unwrap();
     let now_us = certified_us();
-    for deed in ["ask for a certificate", "persist membership"] {
+    for operation in ["ask for a certificate", "persist membership"] {
         for when in ["before", "after"] {
-            let place = format!("{when} {deed}#1");
+            let crash_point = format!("{when} {operation}#1");
             // More than half of its life is over.
             let mut old = read();
             old["certified_us"] = (now_us - 13 * 3_600 * 1_000_000).into();
-            fs::write(&card, old.to_string()).unwrap();
-            cluster.restart_agent(1, Some(("PLATFORM_CRASH_AT", &place)));
-            eventually(&place, || cluster.has_agent_ended(1).then_some(()));
+            fs::write(&membership_file, old.to_string()).unwrap();
+            cluster.restart_agent(1, Some(("PLATFORM_CRASH_AT", &crash_point)));
+            eventually(&crash_point, || cluster.has_agent_exited(1).then_some(()));
             cluster.restart_agent(1, None);
-            eventually(&format!("{place}: it is certified anew"), || {
+            eventually(&format!("{crash_point}: it is certified anew"), || {
                 (certified_us() >= now_us).then_some(())
             });
-            eventually(&format!("{place}: it is heard"), || {
+            eventually(&format!("{crash_point}: it is heard"), || {
                 let nodes = cluster.cli(&["nodes", "list", "--json"]).json();
-                let heard_ms = nodes["nodes"][0]["heard_ago_ms"].as_u64()?;
-                (heard_ms < 3_000).then_some(())
+                let heartbeat_age_ms = nodes["nodes"][0]["heard_ago_ms"].as_u64()?;
+                (heartbeat_age_ms < 3_000).then_some(())
             });
         }
     }

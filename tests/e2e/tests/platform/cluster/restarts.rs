@@ -1,12 +1,12 @@
 //! Coordinator and agent as processes of their own: each dies and comes back while a run goes on.
 
-use platform_e2e::{Http, Options, Platform, Postgres, eventually};
+use platform_e2e::{HttpClient, Options, Platform, Postgres, eventually};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
 
 /// A coordinator and an agent in one home, started by hand.
-struct Pair {
+struct ProcessPair {
     home: Platform,
     /// URL of a PostgreSQL, when not on an SQLite.
     database: Option<String>,
@@ -29,13 +29,13 @@ fn spawn(home: &Platform, command: &mut Command) -> Child {
         .unwrap()
 }
 
-impl Pair {
-    fn start() -> Pair {
+impl ProcessPair {
+    fn start() -> ProcessPair {
         Self::start_on(None)
     }
 
-    fn start_on(database: Option<String>) -> Pair {
-        let mut pair = Pair {
+    fn start_on(database: Option<String>) -> ProcessPair {
+        let mut pair = ProcessPair {
             home: Platform::prepare(Options::default()),
             database,
             coordinator: None,
@@ -56,7 +56,7 @@ impl Pair {
         command.envs(self.database.iter().map(|url| ("PLATFORM_DATABASE", url)));
         self.coordinator = Some(spawn(&self.home, &mut command));
         eventually("the coordinator answers", || {
-            self.home.find()?;
+            self.home.load_client_config()?;
             self.http()
                 .send("GET", "/v1/whoami", None, b"")
                 .ok()
@@ -75,7 +75,7 @@ impl Pair {
             .env("PLATFORM_URL", url)
             .env("PLATFORM_TOKEN", token);
         self.agent = Some(spawn(&self.home, &mut command));
-        self.connected();
+        self.wait_until_connected();
     }
 
     fn agent_token(&self) -> String {
@@ -88,7 +88,7 @@ impl Pair {
         created["secret"].as_str().unwrap().to_owned()
     }
 
-    fn connected(&self) {
+    fn wait_until_connected(&self) {
         eventually("the agent is connected", || {
             let nodes = self.http().send("GET", "/v1/nodes", None, b"").ok()?.json();
             let node = nodes["nodes"]
@@ -100,7 +100,7 @@ impl Pair {
         });
     }
 
-    fn http(&self) -> Http {
+    fn http(&self) -> HttpClient {
         self.home.http()
     }
 
@@ -125,7 +125,7 @@ fn kill(child: &mut Option<Child>) {
     }
 }
 
-impl Drop for Pair {
+impl Drop for ProcessPair {
     fn drop(&mut self) {
         kill(&mut self.agent);
         kill(&mut self.coordinator);
@@ -133,8 +133,8 @@ impl Drop for Pair {
 }
 
 #[test]
-fn an_agent_killed_under_a_run_comes_back_and_adopts_it() {
-    let mut pair = Pair::start();
+fn restarted_agent_adopts_active_run() {
+    let mut pair = ProcessPair::start();
     let (id, go) = pair.submit_waiting("a", 11);
     kill(&mut pair.agent);
     pair.start_agent();
@@ -147,15 +147,15 @@ fn an_agent_killed_under_a_run_comes_back_and_adopts_it() {
 }
 
 #[test]
-fn a_coordinator_killed_under_a_run_comes_back_and_hears_of_its_end() {
-    let mut pair = Pair::start();
+fn restarted_coordinator_receives_run_exit_codes() {
+    let mut pair = ProcessPair::start();
     let (first, go_first) = pair.submit_waiting("a", 12);
     let (second, go_second) = pair.submit_waiting("b", 13);
     kill(&mut pair.coordinator);
     // One ends while no coordinator is there to hear it, one after it is back.
     std::fs::write(go_first, "").unwrap();
     pair.start_coordinator();
-    pair.connected();
+    pair.wait_until_connected();
     let ended = pair.home.wait_for_end(&first);
     assert_eq!(ended["exit_code"].as_i64(), Some(12), "{ended:#}");
     assert_eq!(pair.home.run(&second)["state"], "running");
@@ -168,16 +168,16 @@ fn a_coordinator_killed_under_a_run_comes_back_and_hears_of_its_end() {
 }
 
 #[test]
-fn a_node_is_cordoned_drained_and_used_again() {
-    let pair = Pair::start();
+fn node_can_be_cordoned_drained_and_uncordoned() {
+    let pair = ProcessPair::start();
     let (id, _go) = pair.submit_waiting("a", 0);
     let cli = |arguments: &[&str]| pair.home.cli(arguments);
     cli(&["nodes", "cordon", "node-7", "--reason", "a look"]).expect(0);
-    let waits = pair.home.submit(
+    let queued = pair.home.submit(
         "b",
         &json!({"name": "b", "command": ["true"], "tags": {"team": "nlp"}}),
     );
-    let explained = cli(&["runs", "explain", &waits, "--json"]).json();
+    let explained = cli(&["runs", "explain", &queued, "--json"]).json();
     assert_eq!(explained["tier"], "waiting-for-capacity", "{explained:#}");
     assert_eq!(pair.home.run(&id)["state"], "running", "what runs goes on");
     let dry = cli(&["nodes", "drain", "node-7", "--dry-run", "--json"]).json();
@@ -192,16 +192,16 @@ fn a_node_is_cordoned_drained_and_used_again() {
     let evicted = &pair.home.run(&id)["attempts"][0];
     assert_eq!(evicted["end_kind"], "evicted", "{evicted:#}");
     cli(&["nodes", "uncordon", "node-7"]).expect(0);
-    assert_eq!(pair.home.wait_for_end(&waits)["state"], "succeeded");
+    assert_eq!(pair.home.wait_for_end(&queued)["state"], "succeeded");
 }
 
 #[test]
-fn while_the_database_is_away_runs_go_on_and_its_books_are_whole_when_it_is_back() {
+fn runs_continue_during_database_outage_and_ledger_catches_up() {
     let Some(server) = Postgres::start() else {
         return;
     };
     let database = server.database();
-    let mut pair = Pair::start_on(Some(database.clone()));
+    let mut pair = ProcessPair::start_on(Some(database.clone()));
     let (first, go) = pair.submit_waiting("a", 0);
     server.stop();
     std::fs::write(go, "").unwrap();
@@ -209,7 +209,7 @@ fn while_the_database_is_away_runs_go_on_and_its_books_are_whole_when_it_is_back
     // Not even a start needs it.
     kill(&mut pair.coordinator);
     pair.start_coordinator();
-    pair.connected();
+    pair.wait_until_connected();
     let spec = json!({"name": "b", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}});
     let second = pair.home.submit("b", &spec);
     assert_eq!(pair.home.wait_for_end(&second)["state"], "succeeded");
@@ -219,11 +219,11 @@ fn while_the_database_is_away_runs_go_on_and_its_books_are_whole_when_it_is_back
     let listed = listed.json();
     assert_eq!(listed["runs"].as_array().unwrap().len(), 2, "{listed:#}");
     assert!(listed["notice"].is_string(), "{listed:#}");
-    let refused = pair.home.cli(&["cost", "--by", "team", "--json"]).error(6);
-    assert_eq!(refused["code"], "unavailable", "{refused:#}");
+    let rejected = pair.home.cli(&["cost", "--by", "team", "--json"]).error(6);
+    assert_eq!(rejected["code"], "unavailable", "{rejected:#}");
     assert!(
-        refused["hint"].as_str().unwrap().contains("runs go on"),
-        "{refused:#}"
+        rejected["hint"].as_str().unwrap().contains("runs go on"),
+        "{rejected:#}"
     );
 
     server.resume();

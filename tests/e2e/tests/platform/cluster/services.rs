@@ -15,31 +15,31 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// What a service manager hears.
-struct Manager(UnixDatagram);
+struct NotifySocket(UnixDatagram);
 
-impl Manager {
+impl NotifySocket {
     fn listen(folder: &Path) -> Self {
         let socket = UnixDatagram::bind(folder.join("notify")).expect("a socket");
-        let patience = Some(Duration::from_secs(60));
-        socket.set_read_timeout(patience).expect("a time-out");
+        let timeout = Some(Duration::from_secs(60));
+        socket.set_read_timeout(timeout).expect("a time-out");
         Self(socket)
     }
 
     #[track_caller]
-    fn hears(&self, expected: &str) {
-        let mut room = [0; 256];
+    fn wait_for(&self, expected: &str) {
+        let mut buffer = [0; 256];
         loop {
-            let length = self.0.recv(&mut room).expect("it says something in time");
-            if String::from_utf8_lossy(&room[..length]).contains(expected) {
+            let length = self.0.recv(&mut buffer).expect("it says something in time");
+            if String::from_utf8_lossy(&buffer[..length]).contains(expected) {
                 return;
             }
         }
     }
 }
 
-struct Started(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Started {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -47,7 +47,7 @@ impl Drop for Started {
 }
 
 #[test]
-fn an_agent_takes_new_settings_in_place_and_its_runs_go_on() {
+fn agent_reloads_settings_without_interrupting_runs() {
     let platform = Platform::start_with(Options {
         devices: vec!["none".to_owned()],
         ..Options::default()
@@ -70,7 +70,7 @@ fn an_agent_takes_new_settings_in_place_and_its_runs_go_on() {
         fs::write(&path, text).expect("written");
     };
     settings("one");
-    let manager = Manager::listen(platform.folder());
+    let notify = NotifySocket::listen(platform.folder());
     let log = fs::File::create(platform.folder().join("rig.log")).expect("a log");
     let mut command = platform.command(&["agent", "--config"]);
     command
@@ -81,9 +81,9 @@ fn an_agent_takes_new_settings_in_place_and_its_runs_go_on() {
         .stderr(log)
         .stdout(Stdio::null())
         .spawn();
-    let agent = Started(agent.expect("started"));
-    manager.hears("READY=1");
-    manager.hears("WATCHDOG=1");
+    let agent = KillOnDrop(agent.expect("started"));
+    notify.wait_for("READY=1");
+    notify.wait_for("WATCHDOG=1");
     let node = || {
         let nodes = platform.http().get("/v1/nodes");
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
@@ -100,36 +100,36 @@ fn an_agent_takes_new_settings_in_place_and_its_runs_go_on() {
 
     settings("two");
     signal(agent.0.id(), Signal::HUP);
-    manager.hears("READY=1");
+    notify.wait_for("READY=1");
     eventually("the node says its new rack", || {
         (node()["rack"] == "two").then_some(())
     });
     // What is not understood changes nothing.
     fs::write(&path, "pol = 1\n").expect("written");
     signal(agent.0.id(), Signal::HUP);
-    let said = platform.folder().join("rig.log");
+    let log_path = platform.folder().join("rig.log");
     eventually("it says what is wrong", || {
-        fs::read_to_string(&said)
+        fs::read_to_string(&log_path)
             .ok()?
             .contains("has no setting `pol`")
             .then_some(())
     });
-    manager.hears("WATCHDOG=1");
+    notify.wait_for("WATCHDOG=1");
     let run = platform.run(&run);
     assert_eq!(run["state"], "running");
     assert_eq!(run["attempts"].as_array().map(Vec::len), Some(1), "{run:#}");
 }
 
-fn outcomes(platform: &Platform, root: &Path, more: &[&str]) -> Vec<String> {
+fn outcomes(platform: &Platform, root: &Path, extra_args: &[&str]) -> Vec<String> {
     let mut command = platform.command(&["agent", "install", "--json", "--node", "rig", "--root"]);
-    let done = finish(command.arg(root).args(more)).json();
+    let done = finish(command.arg(root).args(extra_args)).json();
     let steps = done["steps"].as_array().cloned().unwrap_or_default();
     let outcome = |step: &Value| step["outcome"].as_str().unwrap_or_default().to_owned();
     steps.iter().map(outcome).collect()
 }
 
 #[test]
-fn an_agent_is_installed_once_and_what_a_person_changed_is_kept() {
+fn agent_install_is_idempotent_and_preserves_manual_edits() {
     let platform = Platform::prepare(Options::default());
     let root = platform.folder().join("machine");
     assert_eq!(outcomes(&platform, &root, &["--dry-run"]), ["written"; 8]);
@@ -162,18 +162,18 @@ fn an_agent_is_installed_once_and_what_a_person_changed_is_kept() {
         with_settings("written")
     );
     assert!(read().contains("pool = \"a100\""));
-    let said = |more: &[&str]| {
+    let install = |extra_args: &[&str]| {
         let mut command = platform.command(&["agent", "install", "--root"]);
-        let done = finish(command.arg(&root).args(more));
+        let done = finish(command.arg(&root).args(extra_args));
         done.expect(0).to_owned()
     };
-    let open = "runs without an image are processes of root here";
-    assert!(said(&[]).contains(open));
-    assert!(!said(&["--containers-only", "--replace"]).contains(open));
+    let root_warning = "runs without an image are processes of root here";
+    assert!(install(&[]).contains(root_warning));
+    assert!(!install(&["--containers-only", "--replace"]).contains(root_warning));
     assert!(read().contains("\ncontainers_only = true\n"));
-    assert!(!said(&[]).contains(open), "what is kept counts");
-    let another = said(&["--rack", "r0", "--replace"]);
-    assert!(!another.contains(open), "what stays counts, too");
+    assert!(!install(&[]).contains(root_warning), "what is kept counts");
+    let another = install(&["--rack", "r0", "--replace"]);
+    assert!(!another.contains(root_warning), "what stays counts, too");
     let one_more = ["--rack", "r1", "--replace"];
     assert_eq!(
         outcomes(&platform, &root, &one_more),
@@ -187,23 +187,26 @@ fn an_agent_is_installed_once_and_what_a_person_changed_is_kept() {
     // Of a coordinator's or a gateway's unit it says that it is another, and leaves it.
     let unit = root.join("etc/systemd/system/platform-gateway.service");
     fs::write(&unit, "# ours").expect("written");
-    let kept = said(&["--replace"]);
-    assert!(kept.contains("gateway.service is not as this"), "{kept}");
+    let output = install(&["--replace"]);
+    assert!(
+        output.contains("gateway.service is not as this"),
+        "{output}"
+    );
     assert_eq!(fs::read(&unit).expect("a unit"), b"# ours");
     // With settings that the newer program does not understand, the older one runs on.
     let program = root.join("usr/local/bin/platform");
     fs::write(&program, "an older one").expect("written");
     fs::write(&settings, "pol = \"a100\"").expect("written");
     let mut command = platform.command(&["agent", "install", "--root"]);
-    let refused = finish(command.arg(&root));
-    refused.expect(2);
-    assert!(refused.stderr.contains("`pol`"), "{refused:?}");
+    let rejected = finish(command.arg(&root));
+    rejected.expect(2);
+    assert!(rejected.stderr.contains("`pol`"), "{rejected:?}");
     let left = fs::read(&program).expect("a program");
     assert_eq!(left, b"an older one");
 }
 
 /// The most that `systemd-analyze security` may say of each service, in tenths; docs/install.md has the figures.
-const EXPOSURE: [(&str, u32); 4] = [
+const MAX_EXPOSURE: [(&str, u32); 4] = [
     ("platform-agent", 44),
     ("platform-coordinator", 16),
     ("platform-gateway", 16),
@@ -211,7 +214,7 @@ const EXPOSURE: [(&str, u32); 4] = [
 ];
 
 #[test]
-fn the_units_are_what_systemd_takes_and_as_closed_as_is_said() {
+fn systemd_units_are_valid_and_within_exposure_limits() {
     let analyze = |arguments: &[&str], unit: &Path| {
         let mut command = Command::new("systemd-analyze");
         command.args(arguments).arg(unit).output()
@@ -221,26 +224,29 @@ fn the_units_are_what_systemd_takes_and_as_closed_as_is_said() {
     }
     let folder = tempfile::tempdir().expect("a folder");
     let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/systemd");
-    for (name, most) in EXPOSURE {
+    for (name, max_exposure) in MAX_EXPOSURE {
         let text = fs::read_to_string(units.join(format!("{name}.service"))).expect("a unit");
         let unit = folder.path().join(format!("{name}.service"));
         let here = text.replace("/usr/local/bin/platform", &binary().display().to_string());
         fs::write(&unit, here).expect("written");
         let verified = analyze(&["verify"], &unit).expect("verified");
-        let said = String::from_utf8_lossy(&verified.stderr).into_owned();
-        let about = said.lines().filter(|line| line.contains(name));
-        assert_eq!(about.collect::<Vec<_>>(), [] as [&str; 0]);
-        let judged = analyze(&["security", "--offline=true"], &unit).expect("judged");
-        let said = String::from_utf8_lossy(&judged.stdout).into_owned();
-        let level = said.lines().last().and_then(|line| line.split_once(": "));
+        let output = String::from_utf8_lossy(&verified.stderr).into_owned();
+        let warnings = output.lines().filter(|line| line.contains(name));
+        assert_eq!(warnings.collect::<Vec<_>>(), [] as [&str; 0]);
+        let analysis = analyze(&["security", "--offline=true"], &unit).expect("judged");
+        let output = String::from_utf8_lossy(&analysis.stdout).into_owned();
+        let level = output.lines().last().and_then(|line| line.split_once(": "));
         let level = level.and_then(|(_, rest)| rest.split(' ').next()?.parse::<f64>().ok());
-        let level = level.unwrap_or_else(|| panic!("no level in {said}"));
-        assert!(level * 10.0 <= f64::from(most) + 0.01, "{name}: {level}");
+        let level = level.unwrap_or_else(|| panic!("no level in {output}"));
+        assert!(
+            level * 10.0 <= f64::from(max_exposure) + 0.01,
+            "{name}: {level}"
+        );
     }
 }
 
 #[test]
-fn a_doctor_sees_the_driver_and_says_what_to_fix() {
+fn doctor_detects_driver_and_suggests_fixes() {
     let boards = [1, 2].map(
         |number| json!({"uuid": format!("GPU-{number}"), "name": "Tesla T4", "memory_mib": 15_360}),
     );
@@ -272,27 +278,27 @@ fn a_doctor_sees_the_driver_and_says_what_to_fix() {
 }
 
 #[test]
-fn a_doctor_says_what_is_missing_of_unusual_gpus_and_what_to_do() {
+fn doctor_diagnoses_unusual_gpus() {
     let platform = Platform::prepare(Options::default());
     for (name, driver, devices, what, remedy) in unusual_machines() {
         let mut command = platform.command(&["agent", "doctor", "--json"]);
         let ended = finish(command.env("LD_LIBRARY_PATH", driver.folder()));
-        let told: Value = serde_json::from_str(&ended.stdout).expect("JSON");
-        let findings = told["findings"].as_array().into_iter().flatten();
+        let output: Value = serde_json::from_str(&ended.stdout).expect("JSON");
+        let findings = output["findings"].as_array().into_iter().flatten();
         let gpus: Vec<&Value> = findings.filter(|one| one["what"] == "GPUs").collect();
         if what.is_empty() {
             assert_eq!(gpus, [&Value::Null; 0], "{name}");
             continue;
         }
         let [finding] = gpus[..] else {
-            panic!("{name}: not one finding: {told:#}");
+            panic!("{name}: not one finding: {output:#}");
         };
-        let says = |field: &str, words: &str| {
+        let assert_contains = |field: &str, expected: &str| {
             let text = finding[field].as_str().unwrap_or_default();
-            assert!(text.contains(words), "{name}: {finding:#}");
+            assert!(text.contains(expected), "{name}: {finding:#}");
         };
-        says("found", what);
-        says("fix", remedy);
+        assert_contains("found", what);
+        assert_contains("fix", remedy);
         let health = if devices == 0 { "bad" } else { "lacking" };
         assert_eq!(finding["health"], health, "{name}");
     }
@@ -300,22 +306,22 @@ fn a_doctor_says_what_is_missing_of_unusual_gpus_and_what_to_do() {
 
 /// A process in a tree of control groups of version 2, whatever the machine has, and there in a group that is left to it
 /// as systemd marks that.
-const LEFT_A_GROUP: &str = r#"
+const RUN_IN_DELEGATED_CGROUP: &str = r#"
 umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup || exit 77
 group=/sys/fs/cgroup/$0
 mkdir "$group" && python3 -c 'import os, sys; os.setxattr(sys.argv[1], "user.delegate", b"1")' "$group" || exit 77
 echo $$ >"$group/cgroup.procs" && exec "$@"
 "#;
-const REMOVE_GROUP: &str = r#"
+const REMOVE_CGROUP: &str = r#"
 umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup
 rmdir "/sys/fs/cgroup/$0/launcher" "/sys/fs/cgroup/$0"
 "#;
 
 #[test]
-fn a_launcher_makes_room_for_the_groups_of_runs_in_the_one_that_its_service_manager_left_it() {
+fn launcher_moves_to_leaf_of_delegated_cgroup() {
     let folder = tempfile::tempdir().expect("a folder");
     let group = format!("platform-test-{}", std::process::id());
-    let apart = |script: &str| {
+    let in_mount_namespace = |script: &str| {
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", script, &group]);
         command
@@ -323,28 +329,28 @@ fn a_launcher_makes_room_for_the_groups_of_runs_in_the_one_that_its_service_mana
     if !preconditions::is_root() {
         return skip("needs root");
     }
-    let probed = finish(apart(LEFT_A_GROUP).arg("true"));
-    finish(&mut apart(REMOVE_GROUP));
+    let probed = finish(in_mount_namespace(RUN_IN_DELEGATED_CGROUP).arg("true"));
+    finish(&mut in_mount_namespace(REMOVE_CGROUP));
     if probed.code != 0 {
         return skip("no cgroup v2");
     }
-    let mut launcher = apart(LEFT_A_GROUP)
+    let mut launcher = in_mount_namespace(RUN_IN_DELEGATED_CGROUP)
         .arg(binary())
         .args(["launcher", "--service", "--socket"])
         .arg(folder.path().join("launcher.sock"))
         .spawn()
         .expect("a process");
     let taken = eventually("it says where runs have their groups", || {
-        let told = fs::read_to_string(folder.path().join("launcher.group")).ok();
-        match told {
-            Some(told) => Some(Ok(told)),
+        let output = fs::read_to_string(folder.path().join("launcher.group")).ok();
+        match output {
+            Some(output) => Some(Ok(output)),
             None => launcher.try_wait().ok().flatten().map(Err),
         }
     });
     let own = fs::read_to_string(format!("/proc/{}/cgroup", launcher.id()));
     let _ = launcher.kill();
     let ended = launcher.wait().expect("it ends");
-    let removed = finish(&mut apart(REMOVE_GROUP));
+    let removed = finish(&mut in_mount_namespace(REMOVE_CGROUP));
     assert_eq!(taken, Ok(format!("/sys/fs/cgroup/{group}")), "{ended}");
     let own = own.expect("it lived");
     assert!(own.contains(&format!("0::/{group}/launcher\n")), "{own}");

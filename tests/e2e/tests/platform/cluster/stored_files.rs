@@ -41,7 +41,7 @@ fn wait_for_full_replication(cluster: &Cluster) {
 }
 
 #[test]
-fn copies_are_repaired_and_the_last_one_is_not_removed() {
+fn copies_are_repaired_and_last_copy_is_protected() {
     let (mut cluster, _) = cluster_with_a_run();
     let file = any_file(&cluster.data(1));
     let copies = [1, 2, 3].map(|id| cluster.data(id).join(&file));
@@ -59,10 +59,10 @@ fn copies_are_repaired_and_the_last_one_is_not_removed() {
             .count();
         (cluster.status()?["storage"]["unavailable"] == 1 && deleted == 0).then_some(())
     });
-    let refused = cluster.cli(&["cluster", "remove", "3", "--yes"]);
+    let rejected = cluster.cli(&["cluster", "remove", "3", "--yes"]);
     assert!(
-        refused.code != 0 && refused.stderr.contains("last copy of 1 "),
-        "{refused:?}"
+        rejected.code != 0 && rejected.stderr.contains("last copy of 1 "),
+        "{rejected:?}"
     );
     cluster
         .cli(&["cluster", "remove", "3", "--force", "--dry-run"])
@@ -78,7 +78,7 @@ fn copies_are_repaired_and_the_last_one_is_not_removed() {
 }
 
 #[test]
-fn a_backup_is_verified_repaired_and_restored() {
+fn backup_can_be_verified_repaired_and_restored() {
     let (mut cluster, run) = cluster_with_a_run();
     let folder = cluster.folder().join("backup");
     let path = folder.to_str().unwrap();
@@ -96,7 +96,7 @@ fn a_backup_is_verified_repaired_and_restored() {
     fs::rename(&hidden, &stored).unwrap();
     let saved = backup("create").json();
 
-    cluster.replace_first_by(path);
+    cluster.restore_from_backup(path);
     assert!(
         cluster
             .cli(&["artifacts", "list", &run])

@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
 
-fn succeeds(cluster: &Cluster, run: &str) {
+fn wait_for_success(cluster: &Cluster, run: &str) {
     eventually(&format!("{run} succeeds"), || {
         let state = state(cluster, run)?;
         if state == "failed" {
@@ -17,18 +17,18 @@ fn succeeds(cluster: &Cluster, run: &str) {
 }
 
 /// A change of policy, for the audit, and a run to its end. Answers the run.
-fn work(cluster: &Cluster, name: &str, price: u32) -> String {
+fn exercise_cluster(cluster: &Cluster, name: &str, price: u32) -> String {
     let price = price.to_string();
     let set = ["policy", "set", "--default-price", &price];
     cluster.cli(&set).expect(0);
     let run = submit(cluster, name, "true");
-    succeeds(cluster, &run);
+    wait_for_success(cluster, &run);
     run
 }
 
 /// Changes of policy in the audit, newest first, as they are told in it.
-fn changes_of_policy(cluster: &Cluster) -> Vec<String> {
-    verified(cluster);
+fn policy_changes(cluster: &Cluster) -> Vec<String> {
+    verify_audit_log(cluster);
     let list = ["audit", "list", "--action", "policy.set", "--json"];
     let listed = cluster.cli(&list).json();
     let entries = listed["entries"].as_array().expect("entries").iter();
@@ -36,7 +36,7 @@ fn changes_of_policy(cluster: &Cluster) -> Vec<String> {
 }
 
 /// Waits until the audit has every entry, and checks the chain.
-fn verified(cluster: &Cluster) {
+fn verify_audit_log(cluster: &Cluster) {
     eventually("the audit has every entry", || {
         let verified = cluster.cli(&["audit", "verify", "--json"]);
         let verdict: Value = serde_json::from_str(&verified.stdout).ok()?;
@@ -47,30 +47,30 @@ fn verified(cluster: &Cluster) {
 
 #[test]
 #[ignore = "needs the program of an earlier release: tests/released/upgrade builds it, and runs this"]
-fn a_cluster_is_upgraded_one_member_at_a_time_with_runs_alive_and_the_audit_whole() {
+fn rolling_upgrade_preserves_active_runs_and_audit_log() {
     let earlier = std::env::var_os("PLATFORM_EARLIER").map(PathBuf::from);
     let earlier = earlier.expect("PLATFORM_EARLIER names the program of an earlier release");
     let server = Postgres::start().expect("PostgreSQL, for the audit in one place");
-    let mut cluster = Cluster::start_earlier(&earlier, 3, Some(server.database()));
+    let mut cluster = Cluster::start_with_binary(&earlier, 3, Some(server.database()));
     cluster.join_node("node-1", "2xA100-80G");
     cluster.join_node("node-2", "2xA100-80G");
 
     let go = cluster.folder().join("go");
-    let lives = |cluster: &Cluster, name: &str| {
-        let began = cluster.folder().join(name);
+    let start_long_run = |cluster: &Cluster, name: &str| {
+        let marker = cluster.folder().join(name);
         let script = format!(
             "mkdir {}; while [ ! -e {} ]; do sleep 0.1; done",
-            began.display(),
+            marker.display(),
             go.display()
         );
         let run = submit(cluster, name, &script);
-        eventually("it runs", || began.is_dir().then_some(()));
+        eventually("it runs", || marker.is_dir().then_some(()));
         run
     };
     // One GPU is left for what runs between the steps.
-    let live = ["a", "b", "c"].map(|name| lives(&cluster, name));
-    let mut ended = vec![work(&cluster, "before", 1)];
-    let before = changes_of_policy(&cluster);
+    let live = ["a", "b", "c"].map(|name| start_long_run(&cluster, name));
+    let mut ended = vec![exercise_cluster(&cluster, "before", 1)];
+    let before = policy_changes(&cluster);
 
     for id in 1..=3 {
         cluster.upgrade_to(binary());
@@ -78,14 +78,22 @@ fn a_cluster_is_upgraded_one_member_at_a_time_with_runs_alive_and_the_audit_whol
         cluster.restart(id);
         // People upgrade their own program last.
         cluster.upgrade_to(earlier.clone());
-        cluster.wait_until_heard(id);
+        cluster.wait_until_caught_up(id);
         let price = 1 + u32::try_from(id).expect("a small number");
-        ended.push(work(&cluster, &format!("coordinator-{id}"), price));
+        ended.push(exercise_cluster(
+            &cluster,
+            &format!("coordinator-{id}"),
+            price,
+        ));
     }
     cluster.upgrade_to(binary());
     for (number, price) in [(1, 5), (2, 6)] {
         cluster.restart_agent(number, None);
-        ended.push(work(&cluster, &format!("agent-{number}"), price));
+        ended.push(exercise_cluster(
+            &cluster,
+            &format!("agent-{number}"),
+            price,
+        ));
     }
     for run in &live {
         assert_eq!(state(&cluster, run).as_deref(), Some("running"), "{run}");
@@ -93,7 +101,7 @@ fn a_cluster_is_upgraded_one_member_at_a_time_with_runs_alive_and_the_audit_whol
 
     fs::write(&go, "").expect("a file");
     for run in &live {
-        succeeds(&cluster, run);
+        wait_for_success(&cluster, run);
     }
     ended.extend(live);
     for run in &ended {
@@ -105,7 +113,7 @@ fn a_cluster_is_upgraded_one_member_at_a_time_with_runs_alive_and_the_audit_whol
         let costs = cluster.cli(&["cost", "--by", "run", "--json"]).json();
         (costs["rows"].as_array()?.len() == ended.len()).then_some(())
     });
-    let changes = changes_of_policy(&cluster);
+    let changes = policy_changes(&cluster);
     assert_eq!(changes.len(), 6, "{changes:#?}");
     assert!(changes.ends_with(&before), "{changes:#?}");
 }

@@ -1,6 +1,6 @@
 //! Money, from the command line to the books: prices that begin at their moment, and budgets.
 
-use crate::runs::guardrails::refused;
+use crate::runs::guardrails::assert_rejected;
 use platform_e2e::{Platform, eventually};
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -18,7 +18,7 @@ fn long_run(platform: &Platform, key: &str, tags: &Value) -> String {
 }
 
 #[test]
-fn a_price_to_come_is_charged_from_its_moment_on_and_the_past_stays_as_it_was() {
+fn scheduled_price_applies_only_from_its_start_time() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     let run = long_run(&platform, "long", &json!({"team": "nlp"}));
     platform.wait_for(&run, &["running"]);
@@ -30,7 +30,7 @@ fn a_price_to_come_is_charged_from_its_moment_on_and_the_past_stays_as_it_was() 
     }]);
     platform
         .http()
-        .change("PUT", "/v1/policy", "price", &policy)
+        .send_json("PUT", "/v1/policy", "price", &policy)
         .expect("an answer")
         .expect_ok();
     // Nobody does anything: the moment comes by itself, under the run that goes on.
@@ -47,7 +47,7 @@ fn a_price_to_come_is_charged_from_its_moment_on_and_the_past_stays_as_it_was() 
         policy["gpu_hour_price_micro"]["A100-80G"],
         7_200_000_000_u64
     );
-    refused(
+    assert_rejected(
         &platform.cli(&[
             "policy",
             "set",
@@ -72,7 +72,7 @@ fn a_price_to_come_is_charged_from_its_moment_on_and_the_past_stays_as_it_was() 
             .contains("T4-16G  0.50 USD from 2099-01-01 UTC"),
         "{shown:?}"
     );
-    refused(
+    assert_rejected(
         &platform.cli(&["policy", "set", "--currency", "EUR", "--from", "2099-01-01"]),
         2,
         &["--from", "--price"],
@@ -84,7 +84,7 @@ fn budget(platform: &Platform, name: &str) -> Value {
 }
 
 #[test]
-fn a_spent_budget_starts_no_run_says_so_everywhere_and_lets_go_on_what_runs() {
+fn exhausted_budget_blocks_new_runs_but_not_active_ones() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     // Two units of the currency for each second of a GPU: a budget is spent while one waits for it.
     platform
@@ -93,13 +93,13 @@ fn a_spent_budget_starts_no_run_says_so_everywhere_and_lets_go_on_what_runs() {
     let nlp = json!({"team": "nlp"});
     let long = long_run(&platform, "long", &nlp);
     platform.wait_for(&long, &["running"]);
-    let waits = platform.submit(
+    let queued = platform.submit(
         "waits",
         &json!({"name": "waits", "command": ["true"], "gpus": 2, "tags": nlp}),
     );
     let set = ["budgets", "set", "nlp-month", "--tag", "team=nlp"];
-    refused(&platform.cli(&set), 2, &["`nlp-month` is new", "--amount"]);
-    let would = platform
+    assert_rejected(&platform.cli(&set), 2, &["`nlp-month` is new", "--amount"]);
+    let dry_run = platform
         .cli(
             &[
                 &set[..],
@@ -108,8 +108,8 @@ fn a_spent_budget_starts_no_run_says_so_everywhere_and_lets_go_on_what_runs() {
             .concat(),
         )
         .json();
-    assert_eq!(would["holds_back"], json!([waits]), "{would:#}");
-    assert_eq!(would["state"], "stopped", "what was spent before counts");
+    assert_eq!(dry_run["holds_back"], json!([queued]), "{dry_run:#}");
+    assert_eq!(dry_run["state"], "stopped", "what was spent before counts");
     let none = platform.cli(&["budgets", "list"]);
     assert!(none.expect(0).contains("no budgets"), "{none:?}");
 
@@ -119,24 +119,28 @@ fn a_spent_budget_starts_no_run_says_so_everywhere_and_lets_go_on_what_runs() {
     eventually("the budget is spent", || {
         (budget(&platform, "nlp-month")["state"] == "stopped").then_some(())
     });
-    let run = |tag: &str, more: &[&str]| {
-        platform.cli(&[&["run", "--tag", tag], more, &["--", "true"]].concat())
+    let run = |tag: &str, extra_args: &[&str]| {
+        platform.cli(&[&["run", "--tag", tag], extra_args, &["--", "true"]].concat())
     };
-    let words = [
+    let expected = [
         "budget nlp-month of tag team=nlp stops new runs",
         "of 10.00 USD, in the month from",
         "new runs from",
         "platform budgets set nlp-month --amount N",
     ];
-    refused(&run("team=nlp", &[]), 5, &words);
-    refused(&run("team=nlp", &["--dry-run"]), 5, &words);
+    assert_rejected(&run("team=nlp", &[]), 5, &expected);
+    assert_rejected(&run("team=nlp", &["--dry-run"]), 5, &expected);
     run("team=vision", &[]).expect(0);
     assert_eq!(platform.run(&long)["state"], "running");
-    let explained = platform.cli(&["runs", "explain", &waits, "--json"]).json();
+    let explained = platform.cli(&["runs", "explain", &queued, "--json"]).json();
     assert_eq!(explained["tier"], "over-budget", "{explained:#}");
     platform.cli(&["stop", &long, "--yes"]).expect(0);
     platform.wait_for_end(&long);
-    assert_eq!(platform.run(&waits)["state"], "queued", "room is not money");
+    assert_eq!(
+        platform.run(&queued)["state"],
+        "queued",
+        "room is not money"
+    );
 
     // The ledger says the same, to the last millionth.
     let spent = budget(&platform, "nlp-month");
@@ -163,12 +167,12 @@ fn a_spent_budget_starts_no_run_says_so_everywhere_and_lets_go_on_what_runs() {
         (&raised["stop"], &raised["state"]),
         (&json!(true), &json!("within"))
     );
-    let ended = platform.wait_for_end(&waits);
+    let ended = platform.wait_for_end(&queued);
     assert_eq!(ended["state"], "succeeded", "{ended:#}");
 }
 
 #[test]
-fn a_budget_warns_whoever_submits_and_shows_where_it_comes_to() {
+fn budget_warns_on_submit_and_shows_forecast() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     platform.cli(&["tenants", "create", "lab"]).expect(0);
     platform
@@ -215,7 +219,7 @@ fn a_budget_warns_whoever_submits_and_shows_where_it_comes_to() {
     assert!(text.contains("budget lab of tenant lab: "), "{warned:?}");
     let removed = platform.cli(&["budgets", "remove", "lab"]);
     assert!(removed.expect(0).contains("removed lab"), "{removed:?}");
-    refused(
+    assert_rejected(
         &platform.cli(&["budgets", "show", "lab"]),
         4,
         &["no budget `lab`"],

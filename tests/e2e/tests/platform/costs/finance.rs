@@ -1,7 +1,7 @@
 //! A month as finance gets it: in several time zones, over a change of daylight saving, and judged by the FOCUS validator.
 
-use crate::runs::guardrails::refused;
-use platform_e2e::{Finished, Options, Platform, binary, eventually, finish, skip_part};
+use crate::runs::guardrails::assert_rejected;
+use platform_e2e::{CommandOutput, Options, Platform, binary, eventually, finish, skip_part};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ fn root() -> PathBuf {
 }
 
 /// Runs a command line that has no argument with a space, for a user in yet another time zone.
-fn cli(platform: &Platform, line: &str) -> Finished {
+fn cli(platform: &Platform, line: &str) -> CommandOutput {
     let arguments: Vec<&str> = line.split(' ').collect();
     finish(platform.command(&arguments).env("TZ", "Pacific/Auckland"))
 }
@@ -53,7 +53,7 @@ fn platform_in_october() -> Platform {
     ]);
     set_clock(&platform, LAST_OF_OCTOBER_S - 24 * HOUR_S);
     platform.launch();
-    platform.ready();
+    platform.wait_until_ready();
     platform
 }
 
@@ -115,7 +115,7 @@ fn billed(file: &str) -> BTreeMap<&'static str, i64> {
 }
 
 /// Checks one month in the platform's time zone, and returns its cost in millionths.
-fn month_agrees(platform: &Platform, month: &str, hours: i64) -> i64 {
+fn check_month(platform: &Platform, month: &str, hours: i64) -> i64 {
     let cost = cli(platform, &format!("cost --month {month} --json")).json();
     let (since_us, until_us) = (&cost["since_us"], &cost["until_us"]);
     let length_us = until_us.as_i64().unwrap() - since_us.as_i64().unwrap();
@@ -164,7 +164,7 @@ fn month_agrees(platform: &Platform, month: &str, hours: i64) -> i64 {
 }
 
 #[test]
-fn the_focus_file_of_a_month_is_valid_and_equals_the_report_and_the_ledger_in_three_time_zones() {
+fn focus_export_matches_report_and_ledger_across_time_zones() {
     let platform = platform_in_october();
     for line in [
         "tenants create research",
@@ -187,7 +187,7 @@ fn the_focus_file_of_a_month_is_valid_and_equals_the_report_and_the_ledger_in_th
         "policy set --cost-centre tenant:research=9999 --no-discount tenant:research",
     )
     .expect(0);
-    let whole = eventually("the ledger has every run", || {
+    let full_ledger = eventually("the ledger has every run", || {
         Some(ledger(&platform, &json!(0), &json!(i64::MAX))).filter(|ledger| ledger["rows"] == 8)
     });
 
@@ -195,8 +195,8 @@ fn the_focus_file_of_a_month_is_valid_and_equals_the_report_and_the_ledger_in_th
     for (zone, minutes, hours) in ZONES {
         cli(&platform, &format!("policy set --time-zone {zone}")).expect(0);
         let months = [("2027-10", hours[0]), ("2027-11", hours[1])];
-        let costs = months.map(|(month, hours)| month_agrees(&platform, month, hours));
-        assert_eq!(whole["cost_micro"], costs[0] + costs[1], "{zone}");
+        let costs = months.map(|(month, hours)| check_month(&platform, month, hours));
+        assert_eq!(full_ledger["cost_micro"], costs[0] + costs[1], "{zone}");
         let by_month = cli(
             &platform,
             "cost --by month --since 2027-10 --until 2027-12 --json",
@@ -225,13 +225,13 @@ fn the_focus_file_of_a_month_is_valid_and_equals_the_report_and_the_ledger_in_th
         } else {
             "2027-11"
         };
-        let endings: &[&str] = if zone == "Europe/Berlin" {
+        let extensions: &[&str] = if zone == "Europe/Berlin" {
             &["csv", "parquet"]
         } else {
             &["csv"]
         };
-        for ending in endings {
-            let file = platform.folder().join(format!("{minutes}.{ending}"));
+        for extension in extensions {
+            let file = platform.folder().join(format!("{minutes}.{extension}"));
             platform
                 .cli(&[
                     "cost",
@@ -246,11 +246,11 @@ fn the_focus_file_of_a_month_is_valid_and_equals_the_report_and_the_ledger_in_th
         }
     }
     assert!(crossing > 0, "no run crossed the end of a month");
-    a_member_sees_only_the_own_tenant(&platform);
+    assert_member_sees_only_own_tenant(&platform);
     validate(&files);
 }
 
-fn a_member_sees_only_the_own_tenant(platform: &Platform) {
+fn assert_member_sees_only_own_tenant(platform: &Platform) {
     let token = cli(
         platform,
         "tokens create --user bo --tenant ads --role member --json",
@@ -302,22 +302,22 @@ fn validate(files: &[PathBuf]) {
 fn budgets_and_prices_follow_the_time_zone() {
     let platform = platform_in_october();
     cli(&platform, "budgets set all --tenant default --amount 100").expect(0);
-    refused(
+    assert_rejected(
         &cli(&platform, "policy set --time-zone Berlin"),
         2,
         &["\"Berlin\" is not a time zone", "Europe/Berlin"],
     );
-    refused(
+    assert_rejected(
         &cli(&platform, "policy set --discount tag:team=nlp=5"),
         2,
         &["not a discount"],
     );
-    refused(
+    assert_rejected(
         &cli(&platform, "policy set --cost-centre tenant:npl=1"),
         2,
         &["\"npl\" does not exist"],
     );
-    refused(
+    assert_rejected(
         &cli(&platform, "cost export --month 2027-11"),
         2,
         &["2027-11 has not begun", "2027-10"],

@@ -38,7 +38,7 @@ fn idle_run(platform: &Platform, name: &str, script: &str) -> String {
     run
 }
 
-fn warned(platform: &Platform, run: &str) -> Value {
+fn wait_for_warning(platform: &Platform, run: &str) -> Value {
     eventually("the run is warned", || {
         let run = platform.run(run);
         run["idle"]["warned_us"].is_u64().then_some(run)
@@ -46,7 +46,7 @@ fn warned(platform: &Platform, run: &str) -> Value {
 }
 
 #[test]
-fn an_idle_run_is_warned_with_its_cost_and_stopped_unless_it_is_used_or_justified() {
+fn idle_run_is_warned_then_stopped_unless_justified() {
     let (platform, readings) = start();
     // Dear enough that a few seconds are seen in cents.
     platform
@@ -64,12 +64,12 @@ fn an_idle_run_is_warned_with_its_cost_and_stopped_unless_it_is_used_or_justifie
         ])
         .expect(0);
     let saved = platform.folder().join("saved");
-    let saves = format!(
+    let save_on_term = format!(
         "trap 'touch {}; exit 9' TERM; while :; do sleep 0.1; done",
         saved.display()
     );
-    let forgotten = idle_run(&platform, "forgotten", &saves);
-    let shown = idle_run(&platform, "shown", "sleep 1000");
+    let forgotten = idle_run(&platform, "forgotten", &save_on_term);
+    let demo = idle_run(&platform, "shown", "sleep 1000");
     let following = platform
         .command(&["logs", "-f", &forgotten])
         .stdout(Stdio::piped())
@@ -78,13 +78,13 @@ fn an_idle_run_is_warned_with_its_cost_and_stopped_unless_it_is_used_or_justifie
         .expect("a reader of the log");
 
     // Nothing is read, so nothing idles; then all is idle.
-    assert_eq!(platform.run(&shown)["idle"], Value::Null);
+    assert_eq!(platform.run(&demo)["idle"], Value::Null);
     fs::write(
         &readings,
         r#"{"*": {"used_percent": 0, "memory_used_mib": 450}}"#,
     )
     .expect("written");
-    let warning = warned(&platform, &shown);
+    let warning = wait_for_warning(&platform, &demo);
     let detail = warning["detail"].as_str().unwrap_or_default();
     assert!(
         detail.starts_with("its GPUs idle since ")
@@ -97,7 +97,7 @@ fn an_idle_run_is_warned_with_its_cost_and_stopped_unless_it_is_used_or_justifie
         .cli(&[
             "runs",
             "justify",
-            &shown,
+            &demo,
             "--reason",
             "a customer looks at it",
             "--json",
@@ -111,18 +111,18 @@ fn an_idle_run_is_warned_with_its_cost_and_stopped_unless_it_is_used_or_justifie
             .unwrap_or_default()
             .starts_with("user:")
     );
-    let explained = platform.cli(&["runs", "explain", &shown]);
+    let explained = platform.cli(&["runs", "explain", &demo]);
     assert!(
         explained.expect(0).contains(": a customer looks at it"),
         "{}",
         explained.expect(0)
     );
-    let refused = platform
+    let rejected = platform
         .cli(&[
-            "runs", "justify", &shown, "--reason", "for ever", "--for", "2h", "--json",
+            "runs", "justify", &demo, "--reason", "for ever", "--for", "2h", "--json",
         ])
         .error(5);
-    assert!(refused.to_string().contains("up to 60 min"), "{refused}");
+    assert!(rejected.to_string().contains("up to 60 min"), "{rejected}");
 
     let ended = platform.wait_for_end(&forgotten);
     assert_eq!(ended["state"], "cancelled", "{ended:#}");
@@ -145,11 +145,11 @@ fn an_idle_run_is_warned_with_its_cost_and_stopped_unless_it_is_used_or_justifie
     // Whoever reads the run's own log is told too, once of each, while it follows and afterwards.
     let followed = following.wait_with_output().expect("the log ends");
     let followed = String::from_utf8_lossy(&followed.stdout).into_owned();
-    let told = followed
+    let notices = followed
         .lines()
         .filter(|line| line.starts_with("[platform: "));
-    let told: Vec<&str> = told.collect();
-    let [warning, stop] = told.as_slice() else {
+    let notices: Vec<&str> = notices.collect();
+    let [warning, stop] = notices.as_slice() else {
         panic!("not a warning and a stop: {followed}");
     };
     assert!(
@@ -173,7 +173,7 @@ fn an_idle_run_is_warned_with_its_cost_and_stopped_unless_it_is_used_or_justifie
         "{}",
         listed.expect(0)
     );
-    assert_eq!(platform.run(&shown)["state"], "running", "justified");
+    assert_eq!(platform.run(&demo)["state"], "running", "justified");
     // Memory that is half full is use, whatever the compute does.
     fs::write(
         &readings,
@@ -181,6 +181,6 @@ fn an_idle_run_is_warned_with_its_cost_and_stopped_unless_it_is_used_or_justifie
     )
     .expect("written");
     eventually("the run is in use again", || {
-        (platform.run(&shown)["idle"] == Value::Null).then_some(())
+        (platform.run(&demo)["idle"] == Value::Null).then_some(())
     });
 }

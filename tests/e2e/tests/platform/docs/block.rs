@@ -18,21 +18,21 @@ pub enum Action {
     /// Commands that must all succeed.
     Run(String),
     /// Commands, each with the lines that it prints.
-    Talk(Vec<Exchange>),
+    Transcript(Vec<Exchange>),
     /// Commands that go on until the page ends.
     Background(String),
     /// A file, by its name.
     File(String, String),
     /// Commands that this machine cannot run.
     Check(String),
-    Nothing,
+    Ignore,
 }
 
 /// A command, and what the page shows of its output.
 #[derive(Debug, PartialEq)]
 pub struct Exchange {
     pub command: String,
-    pub shown: Vec<String>,
+    pub expected: Vec<String>,
 }
 
 impl Block {
@@ -49,8 +49,8 @@ impl Block {
     pub fn text(&self) -> Option<&str> {
         match &self.action {
             Action::Run(text) | Action::Background(text) => Some(text),
-            Action::Talk(exchanges) => exchanges.first().map(|first| first.command.as_str()),
-            Action::File(..) | Action::Check(_) | Action::Nothing => None,
+            Action::Transcript(exchanges) => exchanges.first().map(|first| first.command.as_str()),
+            Action::File(..) | Action::Check(_) | Action::Ignore => None,
         }
     }
 }
@@ -60,7 +60,7 @@ pub fn blocks(page: &str, reasons: &[&str]) -> Result<Vec<Block>, String> {
     let mut blocks = Vec::new();
     let mut lines = (1..).zip(page.lines());
     while let Some((line, fence)) = lines.next() {
-        let Some(marks) = fence.trim_start().strip_prefix("```") else {
+        let Some(info_string) = fence.trim_start().strip_prefix("```") else {
             continue;
         };
         // A block in a list is indented with it.
@@ -68,19 +68,23 @@ pub fn blocks(page: &str, reasons: &[&str]) -> Result<Vec<Block>, String> {
         let inside = lines.by_ref().take_while(|(_, text)| text.trim() != "```");
         let inside = inside.map(|(_, text)| text.get(indent..).unwrap_or_default());
         let text: String = inside.flat_map(|text| [text, "\n"]).collect();
-        let action = action(marks, text, reasons).map_err(|why| format!("line {line}: {why}"))?;
+        let action = action(info_string, text, reasons)
+            .map_err(|reason| format!("line {line}: {reason}"))?;
         blocks.push(Block { line, action });
     }
     Ok(blocks)
 }
 
-fn action(marks: &str, text: String, reasons: &[&str]) -> Result<Action, String> {
-    let (language, mark) = marks.trim().split_once(' ').unwrap_or((marks.trim(), ""));
+fn action(info_string: &str, text: String, reasons: &[&str]) -> Result<Action, String> {
+    let (language, attribute) = info_string
+        .trim()
+        .split_once(' ')
+        .unwrap_or((info_string.trim(), ""));
     let is_shell = ["bash", "sh", "console"].contains(&language);
-    if let Some(file) = mark.strip_prefix("file=") {
+    if let Some(file) = attribute.strip_prefix("file=") {
         return Ok(Action::File(file.to_owned(), text));
     }
-    match (language, mark) {
+    match (language, attribute) {
         ("", _) => Err(
             "a fence without a language: see the top of tests/e2e/tests/platform/docs/mod.rs"
                 .to_owned(),
@@ -90,14 +94,14 @@ fn action(marks: &str, text: String, reasons: &[&str]) -> Result<Action, String>
             Ok(Action::Run(format!("(\nunset PLATFORM_TOKEN\n{text})\n")))
         }
         ("bash" | "sh", "background") => Ok(Action::Background(text)),
-        ("console", "") => exchanges(&text).map(Action::Talk),
+        ("console", "") => exchanges(&text).map(Action::Transcript),
         _ if is_shell => {
-            let reason = mark.strip_prefix("needs=").unwrap_or_default();
+            let reason = attribute.strip_prefix("needs=").unwrap_or_default();
             reasons
                 .contains(&reason)
                 .then_some(Action::Check(text))
                 .ok_or_else(|| {
-                    format!("the fence says {mark:?}; a block may need one of {reasons:?}")
+                    format!("the fence says {attribute:?}; a block may need one of {reasons:?}")
                 })
         }
         ("text", _)
@@ -107,7 +111,7 @@ fn action(marks: &str, text: String, reasons: &[&str]) -> Result<Action, String>
         {
             Err("a text block shows a command: make it console or bash".to_owned())
         }
-        _ => Ok(Action::Nothing),
+        _ => Ok(Action::Ignore),
     }
 }
 
@@ -118,7 +122,7 @@ fn exchanges(text: &str) -> Result<Vec<Exchange>, String> {
         if let Some(command) = line.strip_prefix("$ ") {
             exchanges.push(Exchange {
                 command: command.to_owned(),
-                shown: Vec::new(),
+                expected: Vec::new(),
             });
             continue;
         }
@@ -128,7 +132,7 @@ fn exchanges(text: &str) -> Result<Vec<Exchange>, String> {
         if last.command.ends_with('\\') {
             last.command = format!("{}\n{line}", last.command);
         } else if !line.is_empty() {
-            last.shown.push(line.to_owned());
+            last.expected.push(line.to_owned());
         }
     }
     Ok(exchanges)
@@ -146,20 +150,20 @@ pub fn check(text: &str) -> Result<(), String> {
         let arguments = words[at + 1..].iter().take_while(ends);
         // With --help nothing is done, and yet every flag before it must be known.
         let mut command = Command::new(binary());
-        let helped = finish(command.args(arguments).arg("--help"));
-        let is_unknown = |what: &&str| helped.stderr.contains(*what);
+        let output = finish(command.args(arguments).arg("--help"));
+        let is_unknown = |what: &&str| output.stderr.contains(*what);
         if ["unexpected argument", "unrecognized subcommand"]
             .iter()
             .any(is_unknown)
         {
-            return Err(format!("{line}\n{}", helped.stderr));
+            return Err(format!("{line}\n{}", output.stderr));
         }
     }
     Ok(())
 }
 
 #[test]
-fn a_fence_says_what_is_done_with_its_block() {
+fn fence_info_string_selects_block_action() {
     let page = "```bash\na\n```\n1. x\n   ```console\n   $ b \\\n     c\n   d\n   ```\n```bash needs=gpu\ne\n```\n```python file=t.py\nf\n```\n";
     let actions: Vec<Action> = blocks(page, &["gpu"])
         .unwrap()
@@ -168,24 +172,24 @@ fn a_fence_says_what_is_done_with_its_block() {
         .collect();
     let exchange = Exchange {
         command: "b \\\n  c".to_owned(),
-        shown: vec!["d".to_owned()],
+        expected: vec!["d".to_owned()],
     };
     assert_eq!(
         actions,
         [
             Action::Run("a\n".to_owned()),
-            Action::Talk(vec![exchange]),
+            Action::Transcript(vec![exchange]),
             Action::Check("e\n".to_owned()),
             Action::File("t.py".to_owned(), "f\n".to_owned()),
         ]
     );
-    for refused in [
+    for rejected in [
         "```\na\n```",
         "```bash needs=luck\na\n```",
         "```text\n$ a\n```",
         "```console\na\n```",
     ] {
-        assert!(blocks(refused, &["gpu"]).is_err(), "{refused}");
+        assert!(blocks(rejected, &["gpu"]).is_err(), "{rejected}");
     }
     assert_eq!(
         check("sudo platform nodes drain node-7 --deadline 30m\n"),

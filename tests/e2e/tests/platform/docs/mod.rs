@@ -74,29 +74,29 @@ fn pages() -> Vec<String> {
 fn run(page: &str) -> Result<(), String> {
     let content = fs::read_to_string(root().join(page)).map_err(|error| error.to_string())?;
     let blocks = blocks(&content, NEEDS)?;
-    if blocks.iter().all(|block| block.action == Action::Nothing) {
+    if blocks.iter().all(|block| block.action == Action::Ignore) {
         return Ok(());
     }
     let mut shell = Shell::start(
         (page == "README.md").then(root),
         MEMBER_PAGES.contains(&page),
     );
-    let starts_one =
+    let starts_platform =
         |text: &str| text.contains("platform up") || text.contains("platform coordinator");
-    if !blocks.iter().filter_map(Block::text).any(starts_one) {
+    if !blocks.iter().filter_map(Block::text).any(starts_platform) {
         shell.run(&Block::platform())?;
     }
     for block in &blocks {
         shell
             .run(block)
-            .map_err(|why| format!("line {}: {why}", block.line))?;
+            .map_err(|reason| format!("line {}: {reason}", block.line))?;
     }
     Ok(())
 }
 
 #[test]
-fn every_command_block_of_the_pages_runs_as_printed() {
-    let findings: Vec<String> = std::thread::scope(|scope| {
+fn documented_commands_run_as_shown() {
+    let failures: Vec<String> = std::thread::scope(|scope| {
         let runs: Vec<_> = pages()
             .into_iter()
             .map(|page| (page.clone(), scope.spawn(move || run(&page))))
@@ -104,10 +104,10 @@ fn every_command_block_of_the_pages_runs_as_printed() {
         let ended = runs.into_iter().map(|(page, run)| (page, run.join()));
         let failed = ended.filter_map(|(page, ended)| match ended {
             Ok(Ok(())) => None,
-            Ok(Err(why)) => Some(format!("{page}, {why}")),
+            Ok(Err(reason)) => Some(format!("{page}, {reason}")),
             Err(_) => Some(format!("{page}: see the panic above")),
         });
         failed.collect()
     });
-    assert!(findings.is_empty(), "{}", findings.join("\n\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }

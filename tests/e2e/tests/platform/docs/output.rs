@@ -4,17 +4,17 @@
 const UNITS: &[&str] = &["ms", "s", "min", "m", "h", "d", "MiB", "GiB"];
 
 /// A line with `#` in place of each number, time and amount, and single spaces.
-fn figures_aside(line: &str) -> String {
+fn mask_numbers(line: &str) -> String {
     let mut words: Vec<String> = Vec::new();
     for word in line.split_whitespace() {
-        let is_after_figure = words.last().is_some_and(|last| last == "#");
-        let is_figure = word.starts_with(|first: char| first.is_ascii_digit());
-        if is_after_figure
-            && (is_figure || UNITS.contains(&word.trim_end_matches([',', ';', ':', ')'])))
+        let is_after_number = words.last().is_some_and(|last| last == "#");
+        let is_number = word.starts_with(|first: char| first.is_ascii_digit());
+        if is_after_number
+            && (is_number || UNITS.contains(&word.trim_end_matches([',', ';', ':', ')'])))
         {
             continue;
         }
-        if is_figure {
+        if is_number {
             words.push("#".to_owned());
             continue;
         }
@@ -32,33 +32,33 @@ fn figures_aside(line: &str) -> String {
 }
 
 /// The first line that a page shows and that was not printed behind those before it.
-pub fn missing<'a>(shown: &'a [String], printed: &str) -> Option<&'a str> {
-    let mut printed = printed.lines().map(figures_aside);
+pub fn first_missing_line<'a>(expected: &'a [String], printed: &str) -> Option<&'a str> {
+    let mut printed = printed.lines().map(mask_numbers);
     let is_missing = |line: &&String| {
-        let line = figures_aside(line);
+        let line = mask_numbers(line);
         line != "..." && !printed.any(|other| other == line)
     };
-    shown.iter().find(is_missing).map(String::as_str)
+    expected.iter().find(is_missing).map(String::as_str)
 }
 
 #[test]
-fn lines_are_found_in_their_order_whatever_their_figures() {
+fn matches_lines_in_order_ignoring_numbers() {
     let printed = "run-7  running  1.5s   0.02 USD\nstarts in 57 s at the latest\nend\n";
     let lines =
         |lines: &[&str]| -> Vec<String> { lines.iter().map(|line| (*line).to_owned()).collect() };
-    let shown = lines(&[
+    let expected = lines(&[
         "run-12 running 1h 05m 3.10 USD",
         "starts in 1h 59m at the latest",
         "...",
         "end",
     ]);
-    assert_eq!(missing(&shown, printed), None);
+    assert_eq!(first_missing_line(&expected, printed), None);
     assert_eq!(
-        missing(&lines(&["end", "run-1 running 2s 0 USD"]), printed),
+        first_missing_line(&lines(&["end", "run-1 running 2s 0 USD"]), printed),
         Some("run-1 running 2s 0 USD")
     );
     assert_eq!(
-        missing(&lines(&["run-1 queued 2s 0 USD"]), printed),
+        first_missing_line(&lines(&["run-1 queued 2s 0 USD"]), printed),
         Some("run-1 queued 2s 0 USD")
     );
 }

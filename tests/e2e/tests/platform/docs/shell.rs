@@ -1,11 +1,11 @@
 //! The shell of a page: one bash that runs its blocks in their order.
 
 use super::block::{Action, Block, Exchange, check};
-use super::output::missing;
+use super::output::first_missing_line;
 use platform_e2e::binary;
-use platform_e2e::platform::kill_all_of;
+use platform_e2e::platform::kill_processes_using;
 use platform_e2e::ports::free_address;
-use platform_e2e::wait::PATIENCE;
+use platform_e2e::wait::WAIT_TIMEOUT;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 /// Where `platform up` answers and serves models by itself.
 const DEFAULT_PORTS: [u16; 2] = [7477, 7480];
 /// Commands of `platform` that only read: they may be repeated.
-const READS: &[&str] = &[
+const READ_ONLY_COMMANDS: &[&str] = &[
     "adoption",
     "audit",
     "cost",
@@ -32,7 +32,7 @@ const READS: &[&str] = &[
     "whoami",
 ];
 /// How long to wait before a command that only reads is repeated.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Dropping it ends all that the page has started.
 pub struct Shell {
@@ -62,7 +62,7 @@ impl Shell {
         let ports: BTreeMap<u16, u16> = DEFAULT_PORTS
             .map(|port| (port, free_address().port()))
             .into();
-        write_program(&at("bin/platform"), &ports);
+        write_wrapper(&at("bin/platform"), &ports);
         let path = std::env::var("PATH").unwrap_or_default();
         let mut process = Command::new("bash")
             .current_dir(at("work"))
@@ -113,14 +113,16 @@ impl Shell {
                 let starts = |process: &str| text.contains(&format!("platform {process}"));
                 match (starts("up"), starts("coordinator")) {
                     (true, _) if self.as_member => self
-                        .talk(&has_node())
-                        .and_then(|()| self.talk(&become_member())),
-                    (true, _) => self.talk(&has_node()),
-                    (_, true) => self.talk(&answers()),
+                        .run_exchange(&node_ready_probe())
+                        .and_then(|()| self.run_exchange(&become_member())),
+                    (true, _) => self.run_exchange(&node_ready_probe()),
+                    (_, true) => self.run_exchange(&coordinator_ready_probe()),
                     _ => Ok(()),
                 }
             }
-            Action::Talk(exchanges) => exchanges.iter().try_for_each(|one| self.talk(one)),
+            Action::Transcript(exchanges) => {
+                exchanges.iter().try_for_each(|one| self.run_exchange(one))
+            }
             Action::File(name, text) => {
                 let (code, printed) = self.step(
                     &format!("cat >'{name}' <<'END OF FILE'\n{text}END OF FILE\n"),
@@ -129,29 +131,32 @@ impl Shell {
                 (code == 0).then_some(()).ok_or(printed)
             }
             Action::Check(text) => check(text),
-            Action::Nothing => Ok(()),
+            Action::Ignore => Ok(()),
         }
     }
 
     /// One command, until it has printed what the page shows; again only where it changes nothing.
-    fn talk(&mut self, exchange: &Exchange) -> Result<(), String> {
+    fn run_exchange(&mut self, exchange: &Exchange) -> Result<(), String> {
         let command = &exchange.command;
-        let must_fail = exchange.shown.iter().any(|line| line.starts_with("error:"));
+        let must_fail = exchange
+            .expected
+            .iter()
+            .any(|line| line.starts_with("error:"));
         let mut words = command.split_whitespace();
-        let is_read =
-            words.next() == Some("platform") && words.take(3).any(|word| READS.contains(&word));
+        let is_read_only = words.next() == Some("platform")
+            && words.take(3).any(|word| READ_ONLY_COMMANDS.contains(&word));
         let started = Instant::now();
         loop {
             let (code, printed) = self.step(command, "");
-            let why = match missing(&exchange.shown, &printed) {
+            let reason = match first_missing_line(&exchange.expected, &printed) {
                 Some(line) => format!("did not print\n{line}"),
                 None if (code != 0) != must_fail => format!("ended with {code}"),
                 None => return Ok(()),
             };
-            if !is_read || started.elapsed() > PATIENCE / 5 {
-                return Err(format!("$ {command}\n{why}\nbut:\n{printed}"));
+            if !is_read_only || started.elapsed() > WAIT_TIMEOUT / 5 {
+                return Err(format!("$ {command}\n{reason}\nbut:\n{printed}"));
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 
@@ -171,7 +176,7 @@ impl Shell {
         let shell = self.process.stdin.as_mut().expect("it is piped");
         // A shell that has ended is noticed by its missing answer.
         let _ = shell.write_all(line.as_bytes());
-        let code = self.codes.recv_timeout(PATIENCE).unwrap_or(-1);
+        let code = self.codes.recv_timeout(WAIT_TIMEOUT).unwrap_or(-1);
         (code, fs::read_to_string(&log).unwrap_or_default())
     }
 
@@ -201,15 +206,15 @@ impl Drop for Shell {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        kill_all_of(self.folder.path());
+        kill_processes_using(self.folder.path());
     }
 }
 
 /// What tells that a platform has its node.
-fn has_node() -> Exchange {
+fn node_ready_probe() -> Exchange {
     Exchange {
         command: "platform nodes list | grep --only-matching ' ready '".to_owned(),
-        shown: vec!["ready".to_owned()],
+        expected: vec!["ready".to_owned()],
     }
 }
 
@@ -220,20 +225,20 @@ fn become_member() -> Exchange {
         command: format!(
             "export PLATFORM_TOKEN=$({create}); platform whoami | grep --only-matching member"
         ),
-        shown: vec!["member".to_owned()],
+        expected: vec!["member".to_owned()],
     }
 }
 
 /// What tells that a coordinator answers.
-fn answers() -> Exchange {
+fn coordinator_ready_probe() -> Exchange {
     Exchange {
         command: "platform whoami".to_owned(),
-        shown: Vec::new(),
+        expected: Vec::new(),
     }
 }
 
 /// The binary, which starts on free ports where the page names none.
-fn write_program(path: &Path, ports: &BTreeMap<u16, u16>) {
+fn write_wrapper(path: &Path, ports: &BTreeMap<u16, u16>) {
     let [listen, serve] = DEFAULT_PORTS.map(|port| ports[&port]);
     let text = format!(
         "#!/bin/sh\ncase \" $* \" in\n\

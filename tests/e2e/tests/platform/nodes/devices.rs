@@ -3,7 +3,7 @@
 
 use fake_nvml::Driver;
 use platform_e2e::docker_daemon::path_with;
-use platform_e2e::http::Http;
+use platform_e2e::http::HttpClient;
 use platform_e2e::ports::free_address;
 use platform_e2e::wait::eventually;
 use platform_e2e::{Options, Platform, SecondNode, preconditions, skip};
@@ -19,21 +19,21 @@ use tempfile::TempDir;
 /// User `nobody`, on Debian as elsewhere.
 const NOBODY: u32 = 65_534;
 
-pub struct Rig {
+pub struct GpuFixture {
     pub platform: Platform,
     driver: Driver,
     metrics: SocketAddr,
 }
 
 /// Puts a program into a folder.
-pub fn make_program(folder: &Path, name: &str, script: &str) {
+pub fn write_executable(folder: &Path, name: &str, script: &str) {
     let program = folder.join(name);
     std::fs::write(&program, script).expect("written");
     let executable = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(&program, executable).expect("executable");
 }
 
-impl Rig {
+impl GpuFixture {
     fn with(boards: &[Value]) -> Self {
         Self::start(driver(&[], boards), None, &[], &[])
     }
@@ -41,7 +41,7 @@ impl Rig {
     /// With a program of the node's own, and with these flags.
     fn with_program(driver: Driver, name: &str, script: &str, flags: &[&str]) -> (Self, TempDir) {
         let programs = tempfile::tempdir().expect("a folder");
-        make_program(programs.path(), name, script);
+        write_executable(programs.path(), name, script);
         let rig = Self::start(driver, Some(programs.path()), flags, &[]);
         (rig, programs)
     }
@@ -78,9 +78,9 @@ impl Rig {
         }
     }
 
-    pub fn say(&self, boards: &[Value]) {
+    pub fn set_devices(&self, boards: &[Value]) {
         self.driver
-            .say(&json!({ "devices": boards }))
+            .set_script(&json!({ "devices": boards }))
             .expect("written");
     }
 
@@ -122,7 +122,7 @@ impl Rig {
     }
 
     fn metrics(&self) -> String {
-        let node = Http {
+        let node = HttpClient {
             address: self.metrics,
             token: None,
         };
@@ -132,8 +132,8 @@ impl Rig {
 }
 
 /// One that lacks these calls.
-pub fn driver(lacks: &[&str], boards: &[Value]) -> Driver {
-    Driver::without(lacks, &json!({ "devices": boards })).expect("the library was built")
+pub fn driver(missing_calls: &[&str], boards: &[Value]) -> Driver {
+    Driver::without(missing_calls, &json!({ "devices": boards })).expect("the library was built")
 }
 
 pub fn board(number: u32) -> Value {
@@ -150,9 +150,9 @@ pub fn with_processes(number: u32, processes: Value) -> Value {
 }
 
 /// A process that nobody asked the platform for.
-struct Stranger(Child);
+struct ExternalProcess(Child);
 
-impl Drop for Stranger {
+impl Drop for ExternalProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -160,7 +160,7 @@ impl Drop for Stranger {
 }
 
 #[test]
-fn the_end_of_a_run_is_told_once_nothing_is_left_that_could_hold_its_gpu() {
+fn run_ends_only_after_all_its_processes_exit() {
     let name = format!("/sys/fs/cgroup/freezer/lingers-{}", std::process::id());
     let group = Path::new(&name);
     if !preconditions::is_root() {
@@ -169,7 +169,7 @@ fn the_end_of_a_run_is_told_once_nothing_is_left_that_could_hold_its_gpu() {
     if std::fs::create_dir(group).is_err() {
         return skip("no cgroup v1 freezer");
     }
-    let rig = Rig::with(&[board(1)]);
+    let rig = GpuFixture::with(&[board(1)]);
     let ended = rig.platform.folder().join("ended");
     // What is frozen dies as late as what hangs in a driver.
     let script = format!(
@@ -198,18 +198,18 @@ fn the_end_of_a_run_is_told_once_nothing_is_left_that_could_hold_its_gpu() {
 }
 
 #[test]
-fn a_run_that_takes_more_gpu_memory_than_its_cap_is_ended_and_says_so() {
-    let rig = Rig::with(&[board(1)]);
+fn run_exceeding_gpu_memory_cap_is_killed_with_reason() {
+    let rig = GpuFixture::with(&[board(1)]);
     let part = || json!({"gpu_share_milli": 400, "gpu_memory_mib": 4_096});
     let (greedy, greedy_process) = rig.run("greedy", part());
     let (modest, modest_process) = rig.run("modest", part());
     let shown = rig.platform.cli(&["runs", "show", &greedy]);
-    let words = shown.expect(0);
+    let text = shown.expect(0);
     assert!(
-        words.contains("device memory cap 4 GiB, enforced by"),
-        "{words}"
+        text.contains("device memory cap 4 GiB, enforced by"),
+        "{text}"
     );
-    rig.say(&[with_processes(
+    rig.set_devices(&[with_processes(
         1,
         json!([
             {"process": greedy_process, "memory_mib": 4_097},
@@ -218,33 +218,36 @@ fn a_run_that_takes_more_gpu_memory_than_its_cap_is_ended_and_says_so() {
     )]);
     let ended = rig.platform.wait_for_end(&greedy);
     assert_eq!(ended["state"], "failed");
-    let told = ended.to_string();
-    let why = "exceeded GPU memory cap: used 4097 MiB of GPU 0, allowed 4096 MiB";
-    assert!(told.contains(why), "{ended:#}");
+    let view = ended.to_string();
+    let reason = "exceeded GPU memory cap: used 4097 MiB of GPU 0, allowed 4096 MiB";
+    assert!(view.contains(reason), "{ended:#}");
     assert_eq!(ended["attempts"][0]["end_kind"], "out-of-memory");
     // Its neighbour holds all that it may, and was looked at in the same moment.
     assert_eq!(rig.platform.run(&modest)["state"], "running");
 }
 
 #[test]
-fn devices_are_told_with_the_runs_on_them_and_who_uses_them_beside_the_platform() {
-    let rig = Rig::with(&[board(1), board(2)]);
+fn gpu_usage_is_attributed_to_runs_and_external_processes() {
+    let rig = GpuFixture::with(&[board(1), board(2)]);
     let (run, process) = rig.run("train", json!({"gpus": 1}));
-    let held = rig.platform.run(&run);
-    let held = held["attempts"][0]["members"][0]["devices"][0]["device"].clone();
-    let stranger = Command::new("sleep").arg("1000").spawn().map(Stranger);
-    let stranger = stranger.expect("a process");
+    let allocated = rig.platform.run(&run);
+    let allocated = allocated["attempts"][0]["members"][0]["devices"][0]["device"].clone();
+    let external = Command::new("sleep")
+        .arg("1000")
+        .spawn()
+        .map(ExternalProcess);
+    let external = external.expect("a process");
     let (own, foreign) = (
         json!([{"process": process, "memory_mib": 9_000}]),
-        json!([{"process": stranger.0.id(), "memory_mib": 500}]),
+        json!([{"process": external.0.id(), "memory_mib": 500}]),
     );
     let boards: Vec<Value> = [1, 2]
         .map(|number| {
-            let is_own = held == format!("GPU-{number}");
+            let is_own = allocated == format!("GPU-{number}");
             with_processes(number, if is_own { own.clone() } else { foreign.clone() })
         })
         .into();
-    rig.say(&boards);
+    rig.set_devices(&boards);
 
     let metrics = eventually("Prometheus reads of the stranger", || {
         let text = rig.metrics();
@@ -273,7 +276,7 @@ fn devices_are_told_with_the_runs_on_them_and_who_uses_them_beside_the_platform(
     let nodes = eventually("the node's own view names the stranger", || {
         let nodes = rig.platform.http().get("/v1/nodes").to_string();
         nodes
-            .contains(&format!("sleep (process {})", stranger.0.id()))
+            .contains(&format!("sleep (process {})", external.0.id()))
             .then_some(nodes)
     });
     assert!(nodes.contains("580.95.05, CUDA 13.0"), "{nodes}");
@@ -281,9 +284,13 @@ fn devices_are_told_with_the_runs_on_them_and_who_uses_them_beside_the_platform(
         let report = rig.platform.cli(&["adoption", "--json"]).json();
         (report["off_platform"] != json!([])).then_some(report)
     });
-    let beside = &adoption["off_platform"][0];
+    let off_platform = &adoption["off_platform"][0];
     assert_eq!(
-        (&beside["command"], &beside["nodes"], &adoption["users"]),
+        (
+            &off_platform["command"],
+            &off_platform["nodes"],
+            &adoption["users"]
+        ),
         (&json!("sleep"), &json!(1), &json!(1))
     );
     for what in ["gpu_us", "off_platform_gpu_us"] {
@@ -294,7 +301,7 @@ fn devices_are_told_with_the_runs_on_them_and_who_uses_them_beside_the_platform(
         || {
             let path = format!(
                 "/v1/tracking/{run}/metrics?key=system/gpu_{}_utilization_percentage&max_points=10",
-                if held == "GPU-1" { 0 } else { 1 }
+                if allocated == "GPU-1" { 0 } else { 1 }
             );
             let reply = rig.platform.http().send("GET", &path, None, b"").ok()?;
             reply.text().contains("97").then_some(())
@@ -303,8 +310,8 @@ fn devices_are_told_with_the_runs_on_them_and_who_uses_them_beside_the_platform(
 }
 
 #[test]
-fn a_device_that_vanishes_under_a_run_is_quarantined_and_the_run_goes_on_on_another() {
-    let rig = Rig::with(&[board(1), board(2)]);
+fn lost_gpu_is_quarantined_and_its_run_rescheduled() {
+    let rig = GpuFixture::with(&[board(1), board(2)]);
     let (run, _) = rig.run("train", json!({"gpus": 1}));
     let device = |run: &Value, attempt: usize| {
         run["attempts"][attempt]["members"][0]["devices"][0]["device"].clone()
@@ -317,7 +324,7 @@ fn a_device_that_vanishes_under_a_run_is_quarantined_and_the_run_goes_on_on_anot
             board
         })
         .into();
-    rig.say(&boards);
+    rig.set_devices(&boards);
     let again = eventually("it runs on the other device", || {
         let run = rig.platform.run(&run);
         let is_there = run["state"] == "running" && device(&run, 1).is_string();
@@ -335,9 +342,9 @@ fn a_device_that_vanishes_under_a_run_is_quarantined_and_the_run_goes_on_on_anot
     let withheld = withheld.unwrap_or_else(|| panic!("none is withheld: {devices:#?}"));
     assert_eq!(withheld["id"], first);
     let shown = rig.platform.cli(&["nodes", "show", &node]);
-    let words = shown.expect(0);
+    let text = shown.expect(0);
     for part in ["fell off the bus", "quarantined", "restart the node"] {
-        assert!(words.contains(part), "{part:?}: {words}");
+        assert!(text.contains(part), "{part:?}: {text}");
     }
     eventually("the audit tells of it", || {
         let audit = rig.platform.cli(&["audit", "list", "--json"]);
@@ -345,7 +352,7 @@ fn a_device_that_vanishes_under_a_run_is_quarantined_and_the_run_goes_on_on_anot
         (audit.contains("node.faults") && audit.contains("off-bus")).then_some(())
     });
     // A reset has mended it, and somebody says so; until then it is nobody's.
-    rig.say(&[board(1), board(2)]);
+    rig.set_devices(&[board(1), board(2)]);
     let index = withheld["index"].to_string();
     rig.platform
         .cli(&["nodes", "release", &node, &index])
@@ -355,8 +362,8 @@ fn a_device_that_vanishes_under_a_run_is_quarantined_and_the_run_goes_on_on_anot
 }
 
 #[test]
-fn a_run_that_crashes_because_of_its_device_is_tried_again_as_if_it_had_not_failed() {
-    let rig = Rig::with(&[board(1), board(2)]);
+fn crash_caused_by_gpu_fault_does_not_consume_a_retry() {
+    let rig = GpuFixture::with(&[board(1), board(2)]);
     let mark = rig.platform.folder().join("crashes");
     // The second try finds the mark of the first.
     let script = format!(
@@ -367,12 +374,12 @@ fn a_run_that_crashes_because_of_its_device_is_tried_again_as_if_it_had_not_fail
         "name": "train", "command": ["sh", "-c", script], "gpus": 1, "tags": {"team": "nlp"},
     });
     let run = rig.platform.submit("train", &spec);
-    let held = rig.platform.wait_for(&run, &["running"]);
-    let held = held["attempts"][0]["members"][0]["devices"][0]["index"].clone();
+    let allocated = rig.platform.wait_for(&run, &["running"]);
+    let allocated = allocated["attempts"][0]["members"][0]["devices"][0]["index"].clone();
     eventually("it is there", || mark.exists().then_some(()));
-    let events = json!([{"device": held, "xid": 79}]);
+    let events = json!([{"device": allocated, "xid": 79}]);
     let script = json!({"devices": [board(1), board(2)], "events": events});
-    rig.driver.say(&script).expect("written");
+    rig.driver.set_script(&script).expect("written");
     std::fs::write(mark.join("now"), "").expect("written");
     let ended = rig.platform.wait_for_end(&run);
     assert_eq!(ended["state"], "succeeded", "{ended:#}");
@@ -384,26 +391,26 @@ fn a_run_that_crashes_because_of_its_device_is_tried_again_as_if_it_had_not_fail
 }
 
 #[test]
-fn a_device_that_a_stranger_computes_on_is_given_to_no_run() {
+fn gpu_used_by_external_process_is_not_allocated() {
     if !preconditions::is_root() {
         return skip("needs root");
     }
-    let rig = Rig::with(&[board(1), board(2)]);
-    let stranger = Command::new("sleep").arg("1000").uid(NOBODY).spawn();
-    let stranger = Stranger(stranger.expect("a process of another user"));
-    let used = json!([{"process": stranger.0.id(), "memory_mib": 500}]);
-    rig.say(&[with_processes(1, used), board(2)]);
-    let words = eventually("the node tells of the stranger", || {
+    let rig = GpuFixture::with(&[board(1), board(2)]);
+    let external = Command::new("sleep").arg("1000").uid(NOBODY).spawn();
+    let external = ExternalProcess(external.expect("a process of another user"));
+    let used = json!([{"process": external.0.id(), "memory_mib": 500}]);
+    rig.set_devices(&[with_processes(1, used), board(2)]);
+    let text = eventually("the node tells of the stranger", || {
         let (node, _) = rig.devices();
         let shown = rig.platform.cli(&["nodes", "show", &node]);
-        let words = shown.expect(0).to_owned();
-        words.contains("used beside the platform").then_some(words)
+        let text = shown.expect(0).to_owned();
+        text.contains("used beside the platform").then_some(text)
     });
-    assert!(words.contains("by sleep of nobody"), "{words}");
+    assert!(text.contains("by sleep of nobody"), "{text}");
     let (run, _) = rig.run("train", json!({"gpus": 1}));
-    let held = rig.platform.run(&run);
-    let held = &held["attempts"][0]["members"][0]["devices"][0]["device"];
-    assert_eq!(held, "GPU-2");
+    let allocated = rig.platform.run(&run);
+    let allocated = &allocated["attempts"][0]["members"][0]["devices"][0]["device"];
+    assert_eq!(allocated, "GPU-2");
     let spec = json!({"name": "next", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}});
     let next = rig.platform.submit("next", &spec);
     let explained = rig.platform.cli(&["runs", "explain", &next]);
@@ -414,7 +421,7 @@ fn a_device_that_a_stranger_computes_on_is_given_to_no_run() {
 }
 
 #[test]
-fn an_operator_withdraws_one_gpu_and_gives_it_back() {
+fn operator_can_quarantine_and_release_a_gpu() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     let nodes = platform.http().get("/v1/nodes");
     let node = nodes["nodes"][0]["name"].as_str().unwrap_or_default();
@@ -423,14 +430,14 @@ fn an_operator_withdraws_one_gpu_and_gives_it_back() {
     });
     let run = platform.submit("train", &spec);
     platform.wait_for(&run, &["running"]);
-    let held = |attempt: usize| {
+    let allocated = |attempt: usize| {
         let run = platform.run(&run);
         run["attempts"][attempt]["members"][0]["devices"][0]["index"].clone()
     };
-    let device = held(0);
+    let device = allocated(0);
     let first = device.to_string();
-    let quarantine = |more: &[&str]| {
-        let asked = [
+    let quarantine = |extra_args: &[&str]| {
+        let args = [
             "nodes",
             "quarantine",
             node,
@@ -438,10 +445,10 @@ fn an_operator_withdraws_one_gpu_and_gives_it_back() {
             "--reason",
             "its fan rattles",
         ];
-        platform.cli(&[&asked[..], more].concat())
+        platform.cli(&[&args[..], extra_args].concat())
     };
-    let tried = quarantine(&["--dry-run"]);
-    assert!(tried.expect(0).contains(&run), "{tried:?}");
+    let dry_run = quarantine(&["--dry-run"]);
+    assert!(dry_run.expect(0).contains(&run), "{dry_run:?}");
     assert_eq!(
         platform.run(&run)["attempts"].as_array().map(Vec::len),
         Some(1)
@@ -453,7 +460,7 @@ fn an_operator_withdraws_one_gpu_and_gives_it_back() {
     );
     quarantine(&["--yes"]).expect(0);
     eventually("it goes on on the other", || {
-        let other = held(1);
+        let other = allocated(1);
         (other.is_number() && other != device).then_some(())
     });
     let shown = platform.cli(&["nodes", "show", node]);
@@ -468,25 +475,27 @@ fn an_operator_withdraws_one_gpu_and_gives_it_back() {
 }
 
 #[test]
-fn a_fault_is_told_whichever_agent_dies_as_it_writes_it_down() {
-    let mut rig = Rig::with(&[board(1)]);
+fn fault_is_reported_despite_crash_while_persisting_it() {
+    let mut rig = GpuFixture::with(&[board(1)]);
     let library = rig.driver.folder().display().to_string();
     let library = ("LD_LIBRARY_PATH", library.as_str());
     // Errors that ECC did not mend, and rows that wait to be replaced.
     for (when, field, fault) in [("before", "4", "ecc"), ("after", "144", "reset-pending")] {
         rig.platform.kill();
-        let place = format!("{when} persist faults.json#1");
+        let crash_point = format!("{when} persist faults.json#1");
         rig.platform
-            .set_environment(&[library, ("PLATFORM_CRASH_AT", &place)]);
+            .set_environment(&[library, ("PLATFORM_CRASH_AT", &crash_point)]);
         rig.platform.launch();
         let mut broken = board(1);
         broken["fields"] = json!({ field: 1 });
-        rig.say(&[broken]);
-        eventually(&format!("it dies {place}"), || rig.platform.ended());
+        rig.set_devices(&[broken]);
+        eventually(&format!("it dies {crash_point}"), || {
+            rig.platform.exit_status()
+        });
         rig.platform.kill();
         rig.platform.set_environment(&[library]);
         rig.platform.launch();
-        rig.platform.ready();
+        rig.platform.wait_until_ready();
         eventually(&format!("{fault} is told"), || {
             let nodes = rig.platform.http().get("/v1/nodes").to_string();
             nodes.contains(&format!("\"{fault}\"")).then_some(())
@@ -495,13 +504,13 @@ fn a_fault_is_told_whichever_agent_dies_as_it_writes_it_down() {
 }
 
 #[test]
-fn a_driver_that_hangs_keeps_no_run_from_starting_or_ending() {
-    let rig = Rig::with(&[board(1)]);
+fn hung_driver_does_not_block_runs() {
+    let rig = GpuFixture::with(&[board(1)]);
     eventually("the device is up", || {
         rig.metrics().contains("platform_device_up{").then_some(())
     });
     let script = json!({"devices": [board(1)], "hangs": ["nvmlDeviceGetMemoryInfo_v2"]});
-    rig.driver.say(&script).expect("written");
+    rig.driver.set_script(&script).expect("written");
     eventually("nothing is known of the device", || {
         let metrics = rig.metrics();
         let is_unknown = !metrics.contains("platform_device_up{");
@@ -520,14 +529,14 @@ fn a_driver_that_hangs_keeps_no_run_from_starting_or_ending() {
         &json!({"name": "short", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}}),
     );
     assert_eq!(rig.platform.wait_for_end(&run)["state"], "succeeded");
-    rig.say(&[board(1)]);
+    rig.set_devices(&[board(1)]);
     eventually("the device is up again", || {
         rig.metrics().contains("platform_device_up{").then_some(())
     });
 }
 
 #[test]
-fn an_agent_that_starts_again_while_the_driver_hangs_is_heard_before_its_runs_are_given_up() {
+fn agent_restart_with_hung_driver_renews_lease_in_time() {
     let platform = Platform::start_with(Options {
         devices: vec!["none".to_owned()],
         ..Options::default()
@@ -541,7 +550,7 @@ fn an_agent_that_starts_again_while_the_driver_hangs_is_heard_before_its_runs_ar
     let run = platform.submit("lives", &spec);
     platform.wait_for(&run, &["running"]);
     let hangs = json!({"devices": [board(1)], "hangs": ["nvmlInit_v2"]});
-    driver.say(&hangs).expect("written");
+    driver.set_script(&hangs).expect("written");
     node.restart();
     let restarted = Instant::now();
     eventually("it is heard again", || {
@@ -566,7 +575,7 @@ fn an_agent_that_starts_again_while_the_driver_hangs_is_heard_before_its_runs_ar
 }
 
 #[test]
-fn an_agent_whose_driver_was_late_starts_anew_by_itself_and_has_its_devices() {
+fn agent_discovers_devices_when_driver_becomes_available() {
     let platform = Platform::start_with(Options {
         devices: vec!["none".to_owned()],
         ..Options::default()
@@ -576,7 +585,7 @@ fn an_agent_whose_driver_was_late_starts_anew_by_itself_and_has_its_devices() {
     // As after a start of the node, when nobody knows its devices. 18 is NVML_ERROR_LIB_RM_VERSION_MISMATCH.
     std::fs::remove_file(node.data().join("devices.json")).expect("it was written down");
     let late = json!({"devices": [board(1)], "fails": {"nvmlInit_v2": 18}});
-    driver.say(&late).expect("written");
+    driver.set_script(&late).expect("written");
     node.restart();
     let has_devices = |count: usize| {
         let nodes = platform.http().get("/v1/nodes");
@@ -586,7 +595,7 @@ fn an_agent_whose_driver_was_late_starts_anew_by_itself_and_has_its_devices() {
     };
     eventually("it has none", || has_devices(0));
     driver
-        .say(&json!({ "devices": [board(1)] }))
+        .set_script(&json!({ "devices": [board(1)] }))
         .expect("written");
     eventually("it has its own", || has_devices(1));
 }
@@ -596,8 +605,8 @@ fn an_agent_whose_driver_was_late_starts_anew_by_itself_and_has_its_devices() {
 pub fn unusual_machines() -> [(&'static str, Driver, usize, &'static str, &'static str); 4] {
     let mut integrated = json!({"uuid": "GPU-1", "name": "NVIDIA GB10", "is_integrated": true});
     integrated["utilization_percent"] = 3.into();
-    let mut cut = board(1);
-    cut["slices"] = json!([{"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728}]);
+    let mut mig = board(1);
+    mig["slices"] = json!([{"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728}]);
     let mut lost = board(1);
     lost["is_lost"] = true.into();
     let too_old = ["nvmlDeviceGetMemoryInfo_v2"];
@@ -609,7 +618,7 @@ pub fn unusual_machines() -> [(&'static str, Driver, usize, &'static str, &'stat
             "memory of the machine",
             "whole GPUs",
         ),
-        ("sliced", driver(&[], &[cut]), 1, "", ""),
+        ("sliced", driver(&[], &[mig]), 1, "", ""),
         (
             "lost",
             driver(&[], &[lost]),
@@ -628,7 +637,7 @@ pub fn unusual_machines() -> [(&'static str, Driver, usize, &'static str, &'stat
 }
 
 #[test]
-fn a_node_joins_with_an_integrated_a_sliced_or_a_lost_gpu_and_with_a_driver_too_old() {
+fn node_joins_with_unusual_gpu_or_outdated_driver() {
     let platform = Platform::start_with(Options {
         devices: vec!["none".to_owned()],
         ..Options::default()
@@ -636,26 +645,26 @@ fn a_node_joins_with_an_integrated_a_sliced_or_a_lost_gpu_and_with_a_driver_too_
     for (name, driver, devices, ..) in unusual_machines() {
         let node = SecondNode::join_with_driver(name, &platform, driver.folder());
         // A node without GPUs to give is good for all other runs, and says what is wrong.
-        let told = eventually("it has joined, and says what is wrong", || {
+        let view = eventually("it has joined, and says what is wrong", || {
             let nodes = platform.http().get("/v1/nodes");
             let mut nodes = nodes["nodes"].as_array()?.iter();
-            let told = nodes.find(|one| one["name"] == node.name())?.clone();
-            let faults = told["faults"].to_string();
-            let says_so = faults.contains("GPUs of this node are of no use");
-            (says_so == (devices == 0)).then_some(told)
+            let view = nodes.find(|one| one["name"] == node.name())?.clone();
+            let faults = view["faults"].to_string();
+            let has_fault = faults.contains("GPUs of this node are of no use");
+            (has_fault == (devices == 0)).then_some(view)
         });
-        let found = told["devices"].as_array().map(Vec::len);
-        assert_eq!(found, Some(devices), "{told:#}");
+        let found = view["devices"].as_array().map(Vec::len);
+        assert_eq!(found, Some(devices), "{view:#}");
     }
 }
 
 #[test]
-fn a_short_run_has_how_busy_its_gpu_was_while_it_ran_and_not_before() {
-    let rig = Rig::with(&[board(1)]);
+fn short_run_records_only_its_own_gpu_utilization() {
+    let rig = GpuFixture::with(&[board(1)]);
     let busy = |percent: u32| {
         let mut board = board(1);
         board["utilization_percent"] = percent.into();
-        rig.say(&[board]);
+        rig.set_devices(&[board]);
         let spec =
             json!({"name": "short", "command": ["sleep", "3"], "gpus": 1, "tags": {"team": "nlp"}});
         let run = rig.platform.submit(&format!("busy-{percent}"), &spec);
@@ -675,11 +684,11 @@ fn a_short_run_has_how_busy_its_gpu_was_while_it_ran_and_not_before() {
 }
 
 #[test]
-fn a_run_with_an_instance_of_a_gpu_to_itself_is_held_to_that() {
+fn mig_instance_enforces_memory_limit() {
     let slice = |name: &str| json!({"uuid": name, "profile": "1g.10gb", "memory_mib": 9_728});
-    let mut cut = board(1);
-    cut["slices"] = json!([slice("MIG-a"), slice("MIG-b")]);
-    let rig = Rig::with(&[cut]);
+    let mut mig = board(1);
+    mig["slices"] = json!([slice("MIG-a"), slice("MIG-b")]);
+    let rig = GpuFixture::with(&[mig]);
     let (run, _) = rig.run("train", json!({"gpus": 1}));
     let view = rig.platform.run(&run);
     let device = &view["attempts"][0]["members"][0]["devices"][0]["device"];
@@ -688,44 +697,45 @@ fn a_run_with_an_instance_of_a_gpu_to_itself_is_held_to_that() {
         "{view:#}"
     );
     let shown = rig.platform.cli(&["runs", "show", &run]);
-    let words = "enforced by its own MIG instance";
-    assert!(shown.expect(0).contains(words), "{shown:?}");
+    let text = "enforced by its own MIG instance";
+    assert!(shown.expect(0).contains(text), "{shown:?}");
 }
 
 #[test]
-fn a_node_whose_driver_is_of_two_versions_takes_no_runs_says_so_and_loses_none() {
-    let mut rig = Rig::with(&[board(1), board(2)]);
-    let (lives, _) = rig.run("lives", json!({"gpus": 1}));
+fn driver_version_mismatch_blocks_new_runs_but_keeps_active_ones() {
+    let mut rig = GpuFixture::with(&[board(1), board(2)]);
+    let (running, _) = rig.run("lives", json!({"gpus": 1}));
     rig.platform.kill();
     // NVML_ERROR_LIB_RM_VERSION_MISMATCH of nvml.h.
     let upgraded = json!({"devices": [board(1), board(2)], "fails": {"nvmlInit_v2": 18}});
-    rig.driver.say(&upgraded).expect("written");
+    rig.driver.set_script(&upgraded).expect("written");
     rig.platform.launch();
-    rig.platform.ready();
+    rig.platform.wait_until_ready();
     let unfit = eventually("the node takes nothing", || {
         let node = rig.platform.http().get("/v1/nodes")["nodes"][0].clone();
         Some(node).filter(|node| node["state"] == "unfit")
     });
     assert!(unfit.to_string().contains("two versions"), "{unfit:#}");
     let spec = json!({"name": "waits", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}});
-    let waits = rig.platform.submit("waits", &spec);
-    let explained = rig.platform.cli(&["runs", "explain", &waits]);
+    let queued = rig.platform.submit("waits", &spec);
+    let explained = rig.platform.cli(&["runs", "explain", &queued]);
     assert!(explained.expect(0).contains("not ready"), "{explained:?}");
-    assert_eq!(rig.platform.run(&lives)["state"], "running");
-    rig.say(&[board(1), board(2)]);
-    assert_eq!(rig.platform.wait_for_end(&waits)["state"], "succeeded");
-    let lives = rig.platform.run(&lives);
-    assert_eq!(lives["state"], "running");
-    assert_eq!(lives["attempts"].as_array().map(Vec::len), Some(1));
+    assert_eq!(rig.platform.run(&running)["state"], "running");
+    rig.set_devices(&[board(1), board(2)]);
+    assert_eq!(rig.platform.wait_for_end(&queued)["state"], "succeeded");
+    let running = rig.platform.run(&running);
+    assert_eq!(running["state"], "running");
+    assert_eq!(running["attempts"].as_array().map(Vec::len), Some(1));
 }
 
 #[test]
-fn a_node_whose_container_toolkit_an_image_could_abuse_takes_no_runs_and_says_so() {
+fn vulnerable_container_toolkit_makes_node_unschedulable() {
     if !preconditions::has_docker() {
         return skip("no Docker daemon");
     }
     let text = "#!/bin/sh\necho 'NVIDIA Container Toolkit CLI version 1.16.2'\n";
-    let (rig, _programs) = Rig::with_program(driver(&[], &[board(1)]), "nvidia-ctk", text, &[]);
+    let (rig, _programs) =
+        GpuFixture::with_program(driver(&[], &[board(1)]), "nvidia-ctk", text, &[]);
     let node = || rig.platform.http().get("/v1/nodes")["nodes"][0].clone();
     let reason = eventually("the node takes nothing", || {
         let node = node();
@@ -757,25 +767,25 @@ esac
 "#;
 
 #[test]
-fn runs_that_share_a_gpu_are_held_to_their_parts_by_mps_where_the_node_asks_for_it() {
+fn mps_enforces_gpu_shares_when_enabled() {
     // One that could hold control groups itself would.
     let driver = driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1)]);
     let program = "nvidia-cuda-mps-control";
-    let (rig, _programs) = Rig::with_program(driver, program, MPS_CONTROL, &["--mps"]);
-    let told = |name: &str, part: Value| {
+    let (rig, _programs) = GpuFixture::with_program(driver, program, MPS_CONTROL, &["--mps"]);
+    let mps_variables = |name: &str, part: Value| {
         let (run, process) = rig.run(name, part);
         let environment = std::fs::read(format!("/proc/{process}/environ")).expect("it lives");
         let environment = String::from_utf8_lossy(&environment).into_owned();
         // The daemon renumbers its GPU, so an index would be ambiguous.
         assert!(environment.contains("CUDA_VISIBLE_DEVICES=GPU-1\0"));
         let variables = environment.split('\0');
-        let mut told: Vec<String> = variables
+        let mut mps_variables: Vec<String> = variables
             .filter_map(|variable| variable.strip_prefix("CUDA_MPS_").map(str::to_owned))
             .collect();
-        told.sort();
-        (run, told)
+        mps_variables.sort();
+        (run, mps_variables)
     };
-    let (first, variables) = told(
+    let (first, variables) = mps_variables(
         "first",
         json!({"gpu_share_milli": 250, "gpu_memory_mib": 3_000}),
     );
@@ -789,18 +799,18 @@ fn runs_that_share_a_gpu_are_held_to_their_parts_by_mps_where_the_node_asks_for_
             .contains("enforced by MPS for each of its processes"),
         "{shown:?}"
     );
-    let refused = rig.platform.submit(
+    let rejected = rig.platform.submit(
         "refused",
         &json!({
             "name": "refused", "tags": {"team": "nlp"}, "gpu_share_milli": 250, "gpu_memory_mib": 3_000,
             "command": ["sh", "-c", "echo 'torch.OutOfMemoryError: CUDA out of memory.' >&2; exit 1"],
         }),
     );
-    rig.platform.wait_for_end(&refused);
-    let shown = rig.platform.cli(&["runs", "show", &refused]);
-    let says = "exceeded GPU memory cap: used 0 MiB of GPU 0 and wanted more, allowed 3000 MiB";
-    assert!(shown.expect(0).contains(says), "{shown:?}");
-    let (_, again) = told("second", json!({"gpu_share_milli": 250}));
+    rig.platform.wait_for_end(&rejected);
+    let shown = rig.platform.cli(&["runs", "show", &rejected]);
+    let expected = "exceeded GPU memory cap: used 0 MiB of GPU 0 and wanted more, allowed 3000 MiB";
+    assert!(shown.expect(0).contains(expected), "{shown:?}");
+    let (_, again) = mps_variables("second", json!({"gpu_share_milli": 250}));
     assert_eq!(again[2], variables[2], "they share one daemon");
     let log = rig.platform.home().join("data/agent/mps/GPU-1/started");
     let started = || std::fs::read_to_string(&log).expect("a log");

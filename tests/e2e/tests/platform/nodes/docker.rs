@@ -2,7 +2,7 @@
 
 use crate::runs::retries::SAVES_WHEN_WARNED;
 use platform_e2e::platform::finish;
-use platform_e2e::{Engine, Options, Platform, eventually, require_docker};
+use platform_e2e::{DockerDaemon, Options, Platform, eventually, require_docker};
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -12,7 +12,7 @@ pub const IMAGE: &str = "platform-test/python:2";
 
 /// `tests/images/registry`, which ends with the pipe to it.
 pub struct Registry {
-    _serving: Child,
+    _process: Child,
     pub address: String,
 }
 
@@ -23,13 +23,13 @@ impl Registry {
         let mut command = Command::new(program);
         command.args(login);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut serving = command.spawn().expect("a registry");
-        let output = serving.stdout.take().expect("a pipe");
+        let mut process = command.spawn().expect("a registry");
+        let output = process.stdout.take().expect("a pipe");
         let mut address = String::new();
         let read = BufReader::new(output).read_line(&mut address);
         read.expect("its address");
         Self {
-            _serving: serving,
+            _process: process,
             address: address.trim().to_owned(),
         }
     }
@@ -48,17 +48,20 @@ impl Drop for Registry {
 }
 
 /// A platform whose node runs containers, and the image to run. `None`: the test is skipped.
-pub fn with_engine() -> Option<Platform> {
-    with_engine_and(&[])
+pub fn start_with_docker() -> Option<Platform> {
+    start_with_docker_args(&[])
 }
 
 /// The same, with more arguments of `platform up`.
-fn with_engine_and(arguments: &[&str]) -> Option<Platform> {
+fn start_with_docker_args(arguments: &[&str]) -> Option<Platform> {
     if !require_docker() {
         return None;
     }
     let platform = Platform::start_with(Options {
-        arguments: arguments.iter().map(|one| (*one).to_owned()).collect(),
+        arguments: arguments
+            .iter()
+            .map(|argument| (*argument).to_owned())
+            .collect(),
         ..Options::default()
     });
     let node = platform.http().get("/v1/nodes");
@@ -68,7 +71,7 @@ fn with_engine_and(arguments: &[&str]) -> Option<Platform> {
 }
 
 /// Where the engine has no bridge, containers find a package index by their node's network alone.
-pub fn let_fetch_packages(platform: &Platform) {
+pub fn allow_package_downloads(platform: &Platform) {
     if !Path::new("/sys/class/net/docker0").exists() {
         let allow = ["tenants", "allow", "default", "host-network"];
         let reason = ["--reason", "packages are fetched from an index"];
@@ -77,37 +80,37 @@ pub fn let_fetch_packages(platform: &Platform) {
 }
 
 #[test]
-fn a_node_that_takes_containers_alone_wants_an_image_until_there_is_one_for_all() {
-    let Some(platform) = with_engine_and(&["--containers-only"]) else {
+fn containers_only_node_requires_explicit_or_default_image() {
+    let Some(platform) = start_with_docker_args(&["--containers-only"]) else {
         return;
     };
-    let run = |more: &[&str]| {
-        let asked = ["run", "--tag", "team=nlp"];
+    let run = |extra_args: &[&str]| {
+        let args = ["run", "--tag", "team=nlp"];
         let is_in_container = ["--", "test", "-e", "/.dockerenv"];
-        platform.cli(&[&asked[..], more, &is_in_container].concat())
+        platform.cli(&[&args[..], extra_args, &is_in_container].concat())
     };
-    let for_all = |image: &str| {
+    let set_default_image = |image: &str| {
         let set = platform.cli(&["policy", "set", "--default-image", image]);
         set.expect(0);
     };
-    let refused = run(&[]);
-    assert_ne!(refused.code, 0, "{refused:?}");
-    for words in ["--image IMAGE", "platform policy set --default-image IMAGE"] {
-        assert!(refused.stderr.contains(words), "{refused:?}");
+    let rejected = run(&[]);
+    assert_ne!(rejected.code, 0, "{rejected:?}");
+    for hint in ["--image IMAGE", "platform policy set --default-image IMAGE"] {
+        assert!(rejected.stderr.contains(hint), "{rejected:?}");
     }
     run(&["--image", IMAGE]).expect(0);
-    for_all(IMAGE);
-    let taken = run(&[]);
-    taken.expect(0);
-    let is_told = taken.stderr.contains(&format!("{IMAGE} (default)"));
-    assert!(is_told, "{taken:?}");
-    for_all("");
+    set_default_image(IMAGE);
+    let accepted = run(&[]);
+    accepted.expect(0);
+    let shows_default = accepted.stderr.contains(&format!("{IMAGE} (default)"));
+    assert!(shows_default, "{accepted:?}");
+    set_default_image("");
     assert_ne!(run(&[]).code, 0);
 }
 
 #[test]
-fn a_container_that_asked_for_it_is_warned_before_its_time_limit_and_saves() {
-    let Some(platform) = with_engine() else {
+fn container_receives_warning_signal_before_time_limit() {
+    let Some(platform) = start_with_docker() else {
         return;
     };
     let folder = platform.code("warned", &[("train.py", SAVES_WHEN_WARNED)]);
@@ -130,17 +133,17 @@ fn a_container_that_asked_for_it_is_warned_before_its_time_limit_and_saves() {
 }
 
 #[test]
-fn what_a_run_in_a_container_requires_is_installed_on_its_image() {
-    let Some(platform) = with_engine() else {
+fn requirements_are_installed_on_image_and_cached() {
+    let Some(platform) = start_with_docker() else {
         return;
     };
-    let_fetch_packages(&platform);
+    allow_package_downloads(&platform);
     let script = "import platformdirs, sys\nprint('found in', sys.prefix)\n";
     let files = [("train.py", script), ("requirements.txt", "platformdirs\n")];
     let folder = platform.code("requiring", &files);
-    let run = |more: &[&str]| {
-        let asked = ["run", "--tag", "team=nlp", "--image", IMAGE];
-        platform.cli_in(&folder, &[&asked[..], more, &["train.py"]].concat())
+    let run = |extra_args: &[&str]| {
+        let args = ["run", "--tag", "team=nlp", "--image", IMAGE];
+        platform.cli_in(&folder, &[&args[..], extra_args, &["train.py"]].concat())
     };
     let first = run(&[]);
     assert!(
@@ -156,8 +159,8 @@ fn what_a_run_in_a_container_requires_is_installed_on_its_image() {
 }
 
 #[test]
-fn a_run_with_an_image_is_logged_tracked_and_exits_as_a_process_does() {
-    let Some(platform) = with_engine() else {
+fn container_run_reports_logs_metrics_and_exit_code() {
+    let Some(platform) = start_with_docker() else {
         return;
     };
     let script = r#"
@@ -210,13 +213,13 @@ raise SystemExit(9)
 }
 
 #[test]
-fn an_image_that_cannot_be_had_says_whether_it_is_missing_or_refused_or_its_registry_is_away() {
-    let Some(platform) = with_engine() else {
+fn pull_errors_distinguish_missing_denied_and_unreachable() {
+    let Some(platform) = start_with_docker() else {
         return;
     };
     let (open, private) = (Registry::start(None), Registry::start(Some("nlp:s3cret")));
     // Nobody listens at the first port.
-    for (registry, why) in [
+    for (registry, reason) in [
         (open.address.as_str(), "the registry has no such image"),
         (private.address.as_str(), "the registry refuses access"),
         ("127.0.0.1:1", "its registry cannot be reached"),
@@ -225,19 +228,19 @@ fn an_image_that_cannot_be_had_says_whether_it_is_missing_or_refused_or_its_regi
         let run = ["run", "--tag", "team=nlp", "--image", &image, "--", "true"];
         let run = platform.cli(&run);
         assert!(run.code != 0 && run.stderr.contains(&image), "{run:?}");
-        assert!(run.stderr.contains(why), "{run:?}");
+        assert!(run.stderr.contains(reason), "{run:?}");
     }
     let node = platform.http().get("/v1/nodes")["nodes"][0].clone();
     assert_eq!(node["state"], "ready", "no fault of the node's: {node:#}");
 }
 
 #[test]
-fn a_run_whose_engine_is_restarted_is_tried_again_and_not_taken_for_done() {
-    let Some(mut engine) = Engine::start() else {
+fn run_interrupted_by_docker_restart_is_retried() {
+    let Some(mut daemon) = DockerDaemon::start() else {
         return;
     };
     let mut platform = Platform::start_with(Options {
-        environment: vec![("DOCKER_HOST".to_owned(), engine.address())],
+        environment: vec![("DOCKER_HOST".to_owned(), daemon.address())],
         ..Options::default()
     });
     // It saves when it is told to end, and ends well.
@@ -248,22 +251,22 @@ fn a_run_whose_engine_is_restarted_is_tried_again_and_not_taken_for_done() {
     });
     let run = platform.submit("train", &spec);
     platform.wait_for(&run, &["running"]);
-    for (restarts, agent_is_there) in [(1, true), (2, false)] {
-        if !agent_is_there {
+    for (restarts, agent_stays_up) in [(1, true), (2, false)] {
+        if !agent_stays_up {
             platform.kill();
         }
-        engine.stop();
-        engine.begin();
-        if !agent_is_there {
+        daemon.stop();
+        daemon.launch();
+        if !agent_stays_up {
             platform.launch();
-            platform.ready();
+            platform.wait_until_ready();
         }
-        let again = eventually("it runs again", || {
+        let retried = eventually("it runs again", || {
             let run = platform.run(&run);
             let attempts = run["attempts"].as_array()?.len();
             (attempts > restarts && run["state"] == "running").then_some(run)
         });
-        let end = again["attempts"][restarts - 1].to_string();
+        let end = retried["attempts"][restarts - 1].to_string();
         assert!(end.contains("the container engine was stopped"), "{end}");
     }
     platform.cli(&["stop", &run, "--yes"]).expect(0);
@@ -277,26 +280,26 @@ fn a_run_whose_engine_is_restarted_is_tried_again_and_not_taken_for_done() {
     let run = platform.submit("short", &spec);
     platform.wait_for(&run, &["running"]);
     platform.kill();
-    engine.wait_until_idle();
-    engine.stop();
-    engine.begin();
+    daemon.wait_until_idle();
+    daemon.stop();
+    daemon.launch();
     platform.launch();
-    platform.ready();
+    platform.wait_until_ready();
     let done = platform.wait_for_end(&run);
     assert_eq!(done["state"], "succeeded", "{done:#}");
     assert_eq!(done["attempts"].as_array().map(Vec::len), Some(1));
 }
 
 #[test]
-fn a_node_whose_engine_was_away_takes_runs_again_by_itself_also_when_it_was_cordoned_for_that() {
-    let Some(mut engine) = Engine::start() else {
+fn cordoned_node_recovers_when_docker_returns() {
+    let Some(mut daemon) = DockerDaemon::start() else {
         return;
     };
     let platform = Platform::start_with(Options {
-        environment: vec![("DOCKER_HOST".to_owned(), engine.address())],
+        environment: vec![("DOCKER_HOST".to_owned(), daemon.address())],
         ..Options::default()
     });
-    engine.stop();
+    daemon.stop();
     let spec = json!({
         "name": "train", "command": ["true"], "image": "platform-test/busybox:1", "tags": {"team": "nlp"},
     });
@@ -310,23 +313,23 @@ fn a_node_whose_engine_was_away_takes_runs_again_by_itself_also_when_it_was_cord
     });
     // As the platform does when three fail together.
     let name = node()["name"].as_str().expect("a name").to_owned();
-    let why = "3 launches in a row failed by the node's own fault, the last: no engine";
+    let reason = "3 launches in a row failed by the node's own fault, the last: no engine";
     platform
-        .cli(&["nodes", "cordon", &name, "--reason", why])
+        .cli(&["nodes", "cordon", &name, "--reason", reason])
         .expect(0);
-    engine.begin();
+    daemon.launch();
     assert_eq!(platform.wait_for_end(&run)["state"], "succeeded");
     assert_eq!(node()["state"], "ready");
 }
 
 #[test]
-fn an_engine_that_comes_after_the_agent_is_found_without_a_restart() {
-    let Some(mut engine) = Engine::start() else {
+fn agent_detects_docker_started_later() {
+    let Some(mut daemon) = DockerDaemon::start() else {
         return;
     };
-    engine.stop();
+    daemon.stop();
     let platform = Platform::start_with(Options {
-        environment: vec![("DOCKER_HOST".to_owned(), engine.address())],
+        environment: vec![("DOCKER_HOST".to_owned(), daemon.address())],
         ..Options::default()
     });
     let runtimes = || platform.http().get("/v1/nodes")["nodes"][0]["runtimes"].clone();
@@ -334,7 +337,7 @@ fn an_engine_that_comes_after_the_agent_is_found_without_a_restart() {
     let spec = json!({
         "name": "hello", "command": ["true"], "image": "platform-test/busybox:1", "tags": {"team": "nlp"},
     });
-    engine.begin();
+    daemon.launch();
     eventually("the node runs containers", || {
         (runtimes() == json!(["docker", "process"])).then_some(())
     });
@@ -362,11 +365,11 @@ with tarfile.open(fileobj=sys.stdout.buffer, mode="w|") as archive:
 "#;
 
 #[test]
-fn an_agent_that_dies_while_it_removes_old_images_costs_no_run_and_the_next_removes_them() {
-    let Some(engine) = Engine::start() else {
+fn image_cleanup_resumes_after_agent_crash_without_failing_runs() {
+    let Some(daemon) = DockerDaemon::start() else {
         return;
     };
-    let address = engine.address();
+    let address = daemon.address();
     let host = ("DOCKER_HOST", address.as_str());
     let docker = |script: &str| {
         let mut command = Command::new("sh");
@@ -377,38 +380,38 @@ fn an_agent_that_dies_while_it_removes_old_images_costs_no_run_and_the_next_remo
         ..Options::default()
     });
     // A comment that nobody has written before: an image of its own is built, and then old ones go.
-    let build = |platform: &Platform, what: &str| {
-        let files = [("requirements.txt", format!("# {what}\n"))];
+    let build = |platform: &Platform, label: &str| {
+        let files = [("requirements.txt", format!("# {label}\n"))];
         let files = files.each_ref().map(|(name, text)| (*name, text.as_str()));
-        let folder = platform.code(what, &files);
-        let ask = [
+        let folder = platform.code(label, &files);
+        let args = [
             "run", "--detach", "--json", "--tag", "team=nlp", "--image", IMAGE,
         ];
-        let submitted = platform.cli_in(&folder, &[&ask[..], &["--", "true"]].concat());
+        let submitted = platform.cli_in(&folder, &[&args[..], &["--", "true"]].concat());
         let run = submitted.json()["run"]["id"].clone();
         run.as_str().expect("a run's id").to_owned()
     };
     for when in ["before", "after"] {
         docker("python3 -c \"$0\" | docker load").expect(0);
         platform.kill();
-        let place = format!("{when} ask the engine to remove an image#1");
-        platform.set_environment(&[host, ("PLATFORM_CRASH_AT", &place)]);
+        let crash_point = format!("{when} ask the engine to remove an image#1");
+        platform.set_environment(&[host, ("PLATFORM_CRASH_AT", &crash_point)]);
         platform.launch();
-        platform.ready();
+        platform.wait_until_ready();
         let run = build(&platform, when);
         eventually(&format!("it dies {when} it removes one"), || {
-            platform.ended()
+            platform.exit_status()
         });
         platform.kill();
         platform.set_environment(&[host]);
         platform.launch();
-        platform.ready();
+        platform.wait_until_ready();
         let ended = platform.wait_for_end(&run);
         let attempts = ended["attempts"].as_array().map(Vec::len);
         assert_eq!((&ended["state"], attempts), (&json!("succeeded"), Some(1)));
     }
     let last = build(&platform, "last");
     assert_eq!(platform.wait_for_end(&last)["state"], "succeeded");
-    let kept = docker("docker images --quiet --filter label=platform.bill_of_materials");
-    assert_eq!(kept.expect(0).lines().count(), 20);
+    let remaining = docker("docker images --quiet --filter label=platform.bill_of_materials");
+    assert_eq!(remaining.expect(0).lines().count(), 20);
 }

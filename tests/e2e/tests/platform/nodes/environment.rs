@@ -1,6 +1,6 @@
 //! What a run finds on its node: variables, packages with bytecode, and system metrics.
 
-use super::devices::{Rig, board, driver, make_program};
+use super::devices::{GpuFixture, board, driver, write_executable};
 use platform_e2e::docker_daemon::path_with;
 use platform_e2e::platform::finish;
 use platform_e2e::{Options, Platform, eventually};
@@ -70,7 +70,7 @@ fn start_with(variables: &[(&str, &str)]) -> Platform {
     let mut platform = Platform::prepare(Options::default());
     platform.set_environment(variables);
     platform.launch();
-    platform.ready();
+    platform.wait_until_ready();
     platform
 }
 
@@ -83,7 +83,7 @@ fn series(platform: &Platform, run: &str, name: &str) -> Vec<f64> {
 }
 
 #[test]
-fn variables_follow_the_reservation_and_exempt_the_platform_from_the_proxy() {
+fn environment_reflects_resources_and_extends_no_proxy() {
     let platform = start_with(&[("NO_PROXY", ".corp.example"), ("no_proxy", "")]);
     let first = variables(&platform, "--gpus 4 --cpus 1");
     assert_eq!(first["PET_NPROC_PER_NODE"], "4");
@@ -101,14 +101,14 @@ fn variables_follow_the_reservation_and_exempt_the_platform_from_the_proxy() {
 
 #[test]
 fn gpus_are_selected_by_index_until_one_is_lost() {
-    let rig = Rig::start(driver(&[], &[board(1), board(2)]), None, &[], &[]);
+    let rig = GpuFixture::start(driver(&[], &[board(1), board(2)]), None, &[], &[]);
     let both = variables(&rig.platform, "--gpus 2");
     assert_eq!(both["CUDA_VISIBLE_DEVICES"], "0,1");
     assert_eq!(both["CUDA_DEVICE_ORDER"], "PCI_BUS_ID");
     assert_eq!(both["PLATFORM_GPU_UUIDS"], "GPU-1,GPU-2");
     let mut lost = board(1);
     lost["is_lost"] = true.into();
-    rig.say(&[lost, board(2)]);
+    rig.set_devices(&[lost, board(2)]);
     eventually("the fault is reported", || {
         rig.platform
             .http()
@@ -127,7 +127,7 @@ fn gpus_are_selected_by_index_until_one_is_lost() {
 fn all_gpus_of_a_node_with_mig_are_selected_by_uuid() {
     let mut sliced = board(1);
     sliced["slices"] = json!([{"uuid": "MIG-a", "profile": "1g.10gb", "memory_mib": 9_728}]);
-    let rig = Rig::start(driver(&[], &[sliced, board(2)]), None, &[], &[]);
+    let rig = GpuFixture::start(driver(&[], &[sliced, board(2)]), None, &[], &[]);
     for (model, uuid) in [("T4-1g.10gb", "MIG-a"), ("T4-16G", "GPU-2")] {
         let found = variables(&rig.platform, &format!("--gpus 1 --gpu-model {model}"));
         assert_eq!(found["CUDA_VISIBLE_DEVICES"], uuid);
@@ -177,14 +177,14 @@ fn check_bytecode_and_rerun(platform: &Platform) {
 
 /// With uv, which `scripts/test` puts on the path.
 #[test]
-fn a_second_run_has_bytecode_and_a_rerun_has_the_same_versions() {
+fn bytecode_is_cached_and_rerun_pins_versions() {
     check_bytecode_and_rerun(&Platform::start());
 }
 
 #[test]
 fn bytecode_and_reruns_also_work_with_pip() {
     let programs = tempfile::tempdir().unwrap();
-    make_program(programs.path(), "uv", "#!/bin/sh\nexit 1\n");
+    write_executable(programs.path(), "uv", "#!/bin/sh\nexit 1\n");
     check_bytecode_and_rerun(&start_with(&[("PATH", &path_with(programs.path()))]));
 }
 
@@ -245,9 +245,9 @@ fn system_metrics_cover_the_process_tree_without_the_sdk() {
 }
 
 #[test]
-fn the_agent_samples_for_the_sdk_at_its_interval() {
+fn agent_samples_system_metrics_at_sdk_interval() {
     let off = [("PLATFORM_SYSTEM_METRICS", "off".to_owned())];
-    let rig = Rig::start(driver(&[], &[board(1)]), None, &[], &off);
+    let rig = GpuFixture::start(driver(&[], &[board(1)]), None, &[], &off);
     let script = "import time, engineersofai_platform as platform\n\
                   with platform.training_run(system_metrics_seconds=1): time.sleep(1000)";
     let folder = rig.platform.code("work", &[("train.py", script)]);

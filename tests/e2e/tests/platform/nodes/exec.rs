@@ -1,7 +1,7 @@
 //! Somebody goes into a live run: by `platform exec`, and to a port of it.
 
-use super::docker::{IMAGE, with_engine};
-use platform_e2e::{Finished, Platform, SecondNode, eventually, finish};
+use super::docker::{IMAGE, start_with_docker};
+use platform_e2e::{CommandOutput, Platform, SecondNode, eventually, finish};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -21,13 +21,13 @@ server.serve_forever()
 ";
 
 /// Starts a run that listens; answers its id and its port.
-fn listen(platform: &Platform, name: &str, more: Value) -> (String, String) {
+fn start_echo_run(platform: &Platform, name: &str, overrides: Value) -> (String, String) {
     let mut spec = json!({
         "name": name, "command": ["python3", "-c", ECHO], "tags": {"team": "nlp"},
         "environment": {"OF_THE_RUN": "yes"},
     });
-    if let (Some(spec), Some(more)) = (spec.as_object_mut(), more.as_object()) {
-        spec.extend(more.clone());
+    if let (Some(spec), Some(overrides)) = (spec.as_object_mut(), overrides.as_object()) {
+        spec.extend(overrides.clone());
     }
     let run = platform.submit(name, &spec);
     platform.wait_for(&run, &["running"]);
@@ -39,39 +39,39 @@ fn listen(platform: &Platform, name: &str, more: Value) -> (String, String) {
     (run, port)
 }
 
-fn exec(platform: &Platform, run: &str, script: &str) -> Finished {
+fn exec(platform: &Platform, run: &str, script: &str) -> CommandOutput {
     platform.cli(&["exec", run, "--", "sh", "-c", script])
 }
 
 /// A `port-forward` under way, and where it leads from here.
-struct Forward(Child, String);
+struct PortForward(Child, String);
 
-impl Forward {
-    fn to(platform: &Platform, run: &str, port: &str) -> Self {
-        let asked = ["port-forward", run, port, "--local", "0", "--json"];
+impl PortForward {
+    fn start(platform: &Platform, run: &str, port: &str) -> Self {
+        let args = ["port-forward", run, port, "--local", "0", "--json"];
         let mut child = platform
-            .command(&asked)
+            .command(&args)
             .stdout(Stdio::piped())
             .spawn()
             .expect("it starts");
         let mut line = String::new();
         let output = child.stdout.as_mut().expect("a pipe");
         BufReader::new(output).read_line(&mut line).expect("a line");
-        let told: Value = serde_json::from_str(&line).unwrap_or_default();
-        let address = told["address"].as_str().unwrap_or_default();
+        let status: Value = serde_json::from_str(&line).unwrap_or_default();
+        let address = status["address"].as_str().unwrap_or_default();
         Self(child, address.trim_start_matches("http://").to_owned())
     }
 
-    fn ask(&self, what: &str) -> String {
+    fn request(&self, message: &str) -> String {
         let mut stream = TcpStream::connect(&self.1).expect("it listens");
-        writeln!(stream, "{what}").expect("sent");
-        let mut answer = String::new();
-        let _ = stream.read_to_string(&mut answer);
-        answer
+        writeln!(stream, "{message}").expect("sent");
+        let mut response = String::new();
+        let _ = stream.read_to_string(&mut response);
+        response
     }
 }
 
-impl Drop for Forward {
+impl Drop for PortForward {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -79,24 +79,24 @@ impl Drop for Forward {
 }
 
 /// What holds wherever the run is.
-fn is_entered(platform: &Platform, run: &str, port: &str) {
+fn check_exec_and_port_forward(platform: &Platform, run: &str, port: &str) {
     let script = "echo $OF_THE_RUN; echo wrong >&2; exit 7";
-    let entered = exec(platform, run, script);
+    let result = exec(platform, run, script);
     assert_eq!(
-        (entered.code, entered.stdout.as_str()),
+        (result.code, result.stdout.as_str()),
         (7, "yes\n"),
-        "{entered:?}"
+        "{result:?}"
     );
-    assert!(entered.stderr.contains("wrong"), "{entered:?}");
-    let mut fed = platform.command(&["exec", run, "--", "wc", "-c"]);
-    fed.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut fed = fed.spawn().expect("it starts");
-    let mut input = fed.stdin.take().expect("a pipe");
+    assert!(result.stderr.contains("wrong"), "{result:?}");
+    let mut counter = platform.command(&["exec", run, "--", "wc", "-c"]);
+    counter.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut counter = counter.spawn().expect("it starts");
+    let mut input = counter.stdin.take().expect("a pipe");
     input
         .write_all(&vec![b'x'; 3_000_000])
         .expect("it reads all");
     drop(input);
-    let counted = fed.wait_with_output().expect("it ends");
+    let counted = counter.wait_with_output().expect("it ends");
     assert_eq!(String::from_utf8_lossy(&counted.stdout).trim(), "3000000");
     // Nobody reads what is sent, and all that is written comes nevertheless.
     let script = "head -c 1 >/dev/null; seq 1 20000; exit 3";
@@ -110,20 +110,23 @@ fn is_entered(platform: &Platform, run: &str, port: &str) {
     assert_eq!((lines, ended.status.code()), (20_000, Some(3)));
     // It fails where the pipe was closed in between.
     let _ = writing.join();
-    let forward = Forward::to(platform, run, port);
-    assert_eq!(forward.ask("one"), "heard one\n");
-    assert_eq!(forward.ask("two"), "heard two\n");
+    let forward = PortForward::start(platform, run, port);
+    assert_eq!(forward.request("one"), "heard one\n");
+    assert_eq!(forward.request("two"), "heard two\n");
 }
 
 #[test]
-fn a_run_is_entered_by_its_owner_alone_and_the_audit_tells_of_it() {
+fn exec_is_audited_and_denied_to_other_members() {
     let platform = Platform::start();
-    let (run, port) = listen(&platform, "serve", json!({}));
-    is_entered(&platform, &run, &port);
+    let (run, port) = start_echo_run(&platform, "serve", json!({}));
+    check_exec_and_port_forward(&platform, &run, &port);
     // Its network is the node's, and of that a visitor has only what the run listens on.
-    let own = platform.url();
-    let own = own.rsplit(':').next().unwrap_or_default();
-    assert_eq!(Forward::to(&platform, &run, own).ask("anybody?"), "");
+    let api_port = platform.url();
+    let api_port = api_port.rsplit(':').next().unwrap_or_default();
+    assert_eq!(
+        PortForward::start(&platform, &run, api_port).request("anybody?"),
+        ""
+    );
 
     for purpose in ["wc -c", &format!("port {port}")] {
         eventually(&format!("the audit has {purpose}"), || {
@@ -138,8 +141,8 @@ fn a_run_is_entered_by_its_owner_alone_and_the_audit_tells_of_it() {
         .as_str()
         .unwrap_or_default()
         .to_owned();
-    let refused = platform.cli(&["exec", &run, "--token", &token, "--", "true"]);
-    assert_eq!(refused.code, 3, "{refused:?}");
+    let rejected = platform.cli(&["exec", &run, "--token", &token, "--", "true"]);
+    assert_eq!(rejected.code, 3, "{rejected:?}");
     // Who attaches is told of, and so is whoever follows what another runs.
     let follow = ["logs", "--follow", &run, "--token", &token];
     for (is_eve, follows) in [(true, &follow[..]), (false, &["runs", "attach", &run])] {
@@ -149,22 +152,22 @@ fn a_run_is_entered_by_its_owner_alone_and_the_audit_tells_of_it() {
         eventually("the audit tells who follows its output", || {
             let audit = platform.cli(&["audit", "list", "--json"]).json();
             let entries = audit["entries"].as_array()?.clone();
-            let mut told = entries.iter().filter(|entry| {
-                let is_hers = entry["actor"] == "user:eve@default";
-                is_hers == is_eve && entry.to_string().contains("its output")
+            let mut matching = entries.iter().filter(|entry| {
+                let is_by_eve = entry["actor"] == "user:eve@default";
+                is_by_eve == is_eve && entry.to_string().contains("its output")
             });
-            told.next().map(drop)
+            matching.next().map(drop)
         });
         let _ = following.kill();
         let _ = following.wait();
     }
 
-    let stays = exec(
+    let background = exec(
         &platform,
         &run,
         "setsid sleep 1234.5 >/dev/null 2>&1 & echo started",
     );
-    assert_eq!(stays.expect(0), "started\n");
+    assert_eq!(background.expect(0), "started\n");
     eventually("nothing stays that a visitor has started", || {
         let found = finish(Command::new("pgrep").args(["-f", "sleep 1234.5"]));
         (found.code == 1).then_some(())
@@ -177,22 +180,22 @@ fn a_run_is_entered_by_its_owner_alone_and_the_audit_tells_of_it() {
 }
 
 #[test]
-fn a_run_in_a_container_is_entered_within_it() {
-    let Some(platform) = with_engine() else {
+fn exec_runs_inside_container() {
+    let Some(platform) = start_with_docker() else {
         return;
     };
-    let (run, port) = listen(&platform, "serve", json!({"image": IMAGE}));
-    is_entered(&platform, &run, &port);
+    let (run, port) = start_echo_run(&platform, "serve", json!({"image": IMAGE}));
+    check_exec_and_port_forward(&platform, &run, &port);
     let within = exec(&platform, &run, "test -e /.dockerenv && echo within");
     assert_eq!(within.expect(0), "within\n");
-    has_terminal(&platform, &run);
+    check_terminal(&platform, &run);
     // The engine would run it for ever.
     platform.cli(&["stop", &run, "--yes"]).expect(0);
     platform.wait_for_end(&run);
 }
 
 /// Starts a shell from a terminal on this side, and has it say where it is.
-fn has_terminal(platform: &Platform, run: &str) {
+fn check_terminal(platform: &Platform, run: &str) {
     // Python's own pty, for the client wants a terminal on its side too.
     let script = "
 import os, pty, sys
@@ -232,10 +235,10 @@ sys.exit(os.waitstatus_to_exitcode(status))
 }
 
 #[test]
-fn a_shell_has_a_terminal_of_its_own_until_the_token_is_revoked() {
+fn exec_allocates_tty_and_ends_on_token_revocation() {
     let platform = Platform::start();
-    let (run, _) = listen(&platform, "serve", json!({}));
-    has_terminal(&platform, &run);
+    let (run, _) = start_echo_run(&platform, "serve", json!({}));
+    check_terminal(&platform, &run);
     let created = platform.cli(&[
         "tokens",
         "create",
@@ -248,24 +251,24 @@ fn a_shell_has_a_terminal_of_its_own_until_the_token_is_revoked() {
     let created = created.json();
     let secret = created["secret"].as_str().unwrap_or_default();
     let id = created["token"]["id"].as_str().unwrap_or_default();
-    let asked = ["exec", &run, "--token", secret, "--", "sh", "-c"];
-    let mut visit = platform.command(&[&asked[..], &["echo in; exec sleep 1000"]].concat());
-    visit.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut visit = visit.spawn().expect("it starts");
+    let args = ["exec", &run, "--token", secret, "--", "sh", "-c"];
+    let mut session = platform.command(&[&args[..], &["echo in; exec sleep 1000"]].concat());
+    session.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut session = session.spawn().expect("it starts");
     let mut line = String::new();
-    let output = visit.stdout.as_mut().expect("a pipe");
+    let output = session.stdout.as_mut().expect("a pipe");
     BufReader::new(output).read_line(&mut line).expect("a line");
     assert_eq!(line, "in\n");
     platform.cli(&["tokens", "revoke", id]).expect(0);
-    let ended = visit.wait_with_output().expect("it ends");
-    let why = String::from_utf8_lossy(&ended.stderr).into_owned();
-    assert!(why.contains("your token holds no more"), "{why}");
+    let ended = session.wait_with_output().expect("it ends");
+    let reason = String::from_utf8_lossy(&ended.stderr).into_owned();
+    assert!(reason.contains("your token holds no more"), "{reason}");
 }
 
 #[test]
-fn a_run_on_another_node_is_entered_through_the_coordinator() {
+fn exec_reaches_remote_node_through_coordinator() {
     let platform = Platform::start();
     let _node = SecondNode::join(&platform, "far", "1xA100-80G");
-    let (run, port) = listen(&platform, "serve", json!({"pool": "far"}));
-    is_entered(&platform, &run, &port);
+    let (run, port) = start_echo_run(&platform, "serve", json!({"pool": "far"}));
+    check_exec_and_port_forward(&platform, &run, &port);
 }

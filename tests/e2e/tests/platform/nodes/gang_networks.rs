@@ -1,11 +1,11 @@
 //! Members of a gang in containers, on two machines with an engine each: they speak over a network that nobody else
 //! is in, and that is gone with them, wherever their agents die meanwhile.
 
-use platform_e2e::{Cluster, Engine, eventually};
+use platform_e2e::{Cluster, DockerDaemon, eventually};
 
 /// The first member listens until it is told that it is over; the other says so once there is a file. What `nc` reads
 /// stays open, or it would hang up before it has heard anything.
-const SPEAKS: &str = r#"
+const WAIT_SCRIPT: &str = r#"
 say() { until echo "$1" | nc "$MASTER_ADDR" "$MASTER_PORT"; do sleep 0.1; done; }
 if [ "$RANK" = 0 ]; then
   echo "at $MASTER_ADDR $MASTER_PORT"
@@ -15,7 +15,7 @@ else
   say ready; until [ -e /tmp/over ]; do sleep 0.1; done; say over
 fi"#;
 /// By the variables that `torch.distributed` reads.
-const MEETS: &str = r#"
+const RENDEZVOUS_SCRIPT: &str = r#"
 import os, socket, time
 address = os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"])
 if os.environ["RANK"] == "0":
@@ -30,7 +30,7 @@ else:
             time.sleep(0.1)
 "#;
 /// Sends each node what only a node may send, asks a cloud for the node's credentials, and tries to reach a member.
-const INTRUDES: &str = r#"
+const INTRUDER_SCRIPT: &str = r#"
 import socket, sys
 address, port, *nodes = sys.argv[1:]
 for node in nodes:
@@ -42,11 +42,11 @@ for place in ("169.254.169.254", 80), (address, port):
         print("no way to", place, error)
 "#;
 /// One word, from the second member to the first.
-const GREETS: &str = r#"
+const HELLO_SCRIPT: &str = r#"
 if [ "$RANK" = 0 ]; then mkfifo /tmp/open; [ "$(nc -l -p "$MASTER_PORT" <>/tmp/open)" = hello ]
 else until echo hello | nc "$MASTER_ADDR" "$MASTER_PORT"; do sleep 0.1; done; fi"#;
 /// What an agent does to lay such a network and to take it away. It has tried once whether it can when it starts.
-const PLACES: [&str; 5] = [
+const CRASH_POINTS: [&str; 5] = [
     "ask the engine to create a network#1",
     "change links by ip#2",
     "change links by bridge#1",
@@ -57,14 +57,14 @@ const IMAGE: &str = "platform-test/busybox:1";
 const NODES: [&str; 2] = ["a1", "a2"];
 
 /// Packets of this kind that nodes lost because a container had sent them.
-fn lost(cluster: &Cluster, kind: &str) -> u64 {
+fn dropped_packets(cluster: &Cluster, kind: &str) -> u64 {
     NODES
-        .map(|machine| lost_by(cluster, machine, kind))
+        .map(|machine| dropped_packets_on(cluster, machine, kind))
         .iter()
         .sum()
 }
 
-fn lost_by(cluster: &Cluster, machine: &str, kind: &str) -> u64 {
+fn dropped_packets_on(cluster: &Cluster, machine: &str, kind: &str) -> u64 {
     let rules = [
         "--table",
         "raw",
@@ -75,19 +75,19 @@ fn lost_by(cluster: &Cluster, machine: &str, kind: &str) -> u64 {
     ];
     let rules = cluster.on_machine(machine, "iptables", &rules).stdout;
     let rules = rules.lines().filter(|rule| rule.contains(kind));
-    let lost = rules.filter_map(|rule| rule.split_whitespace().next()?.parse::<u64>().ok());
-    lost.sum()
+    let counts = rules.filter_map(|rule| rule.split_whitespace().next()?.parse::<u64>().ok());
+    counts.sum()
 }
 
 fn submit(cluster: &Cluster, script: &str) -> String {
-    let ask = ["run", "--tag", "team=nlp", "--gpus", "1", "--image", IMAGE];
+    let args = ["run", "--tag", "team=nlp", "--gpus", "1", "--image", IMAGE];
     let gang = ["--nodes", "2", "--detach", "--json", "--", "sh", "-c"];
-    let submitted = cluster.cli(&[&ask[..], &gang, &[script]].concat()).json();
+    let submitted = cluster.cli(&[&args[..], &gang, &[script]].concat()).json();
     submitted["run"]["id"].as_str().unwrap().to_owned()
 }
 
 /// Its first attempt ends well, and nothing of its network is left.
-fn ends_well(cluster: &Cluster, run: &str) {
+fn assert_success_and_cleanup(cluster: &Cluster, run: &str) {
     eventually("it is over", || {
         let shown = cluster.cli(&["runs", "show", run, "--json"]).json();
         let attempts = shown["run"]["attempts"].as_array()?.len();
@@ -104,26 +104,26 @@ fn ends_well(cluster: &Cluster, run: &str) {
 }
 
 #[test]
-fn a_gang_in_containers_speaks_over_a_network_that_nobody_else_is_in() {
-    if !Engine::require() {
+fn gang_network_is_isolated_and_survives_agent_crashes() {
+    if !DockerDaemon::require() {
         return;
     }
-    let Some(mut cluster) = Cluster::start_apart() else {
+    let Some(mut cluster) = Cluster::start_isolated() else {
         return;
     };
     for node in ["node-1", "node-2"] {
-        cluster.join_node_with_engine(node, "2xA100-80G");
+        cluster.join_node_with_docker(node, "2xA100-80G");
     }
-    knows_its_link(&cluster);
-    meets_without_containers(&cluster);
-    goes_where_its_image_is(&cluster);
-    falls_with_one_member(&cluster);
-    lets_nobody_in(&cluster);
-    for place in PLACES {
-        outlives_its_agents(&mut cluster, place);
+    check_interface_variables(&cluster);
+    check_process_rendezvous(&cluster);
+    check_image_locality(&cluster);
+    check_rank_failure_fails_gang(&cluster);
+    check_isolation(&cluster);
+    for crash_point in CRASH_POINTS {
+        check_agent_crash_recovery(&mut cluster, crash_point);
     }
     for when in ["before", "after"] {
-        is_closed_again(
+        check_firewall_recovery(
             &mut cluster,
             &format!("{when} ask the firewall to --insert#1"),
         );
@@ -131,79 +131,79 @@ fn a_gang_in_containers_speaks_over_a_network_that_nobody_else_is_in() {
 }
 
 /// An agent that dies as it keeps containers out of its node's network leaves that to the next.
-fn is_closed_again(cluster: &mut Cluster, place: &str) {
+fn check_firewall_recovery(cluster: &mut Cluster, crash_point: &str) {
     let table = ["--table", "raw"];
     let firewall = |cluster: &Cluster, action: &str| {
-        let told = cluster.on_machine(NODES[0], "iptables", &[&table[..], &[action]].concat());
-        told.expect(0).matches("-j DROP").count()
+        let output = cluster.on_machine(NODES[0], "iptables", &[&table[..], &[action]].concat());
+        output.expect(0).matches("-j DROP").count()
     };
-    let closed = firewall(cluster, "--list-rules");
-    assert!(closed > 0);
+    let drop_rules = firewall(cluster, "--list-rules");
+    assert!(drop_rules > 0);
     firewall(cluster, "--flush");
-    cluster.restart_agent(1, Some(("PLATFORM_CRASH_AT", place)));
-    eventually(&format!("the agent dies at {place}"), || {
-        cluster.has_agent_ended(1).then_some(())
+    cluster.restart_agent(1, Some(("PLATFORM_CRASH_AT", crash_point)));
+    eventually(&format!("the agent dies at {crash_point}"), || {
+        cluster.has_agent_exited(1).then_some(())
     });
     cluster.restart_agent(1, None);
     eventually("each rule is there again, once", || {
-        (firewall(cluster, "--list-rules") == closed).then_some(())
+        (firewall(cluster, "--list-rules") == drop_rules).then_some(())
     });
 }
 
-fn outlives_its_agents(cluster: &mut Cluster, place: &str) {
+fn check_agent_crash_recovery(cluster: &mut Cluster, crash_point: &str) {
     for (agent, when) in [(1, "before"), (2, "after")] {
-        let place = format!("{when} {place}");
-        cluster.restart_agent(agent, Some(("PLATFORM_CRASH_AT", &place)));
+        let crash_point = format!("{when} {crash_point}");
+        cluster.restart_agent(agent, Some(("PLATFORM_CRASH_AT", &crash_point)));
     }
-    let run = submit(cluster, GREETS);
+    let run = submit(cluster, HELLO_SCRIPT);
     for agent in [1, 2] {
-        eventually(&format!("agent {agent} dies at {place}"), || {
-            cluster.has_agent_ended(agent).then_some(())
+        eventually(&format!("agent {agent} dies at {crash_point}"), || {
+            cluster.has_agent_exited(agent).then_some(())
         });
         cluster.restart_agent(agent, None);
     }
-    ends_well(cluster, &run);
+    assert_success_and_cleanup(cluster, &run);
 }
 
 /// In containers, and in processes, which share the network of the nodes.
-fn knows_its_link(cluster: &Cluster) {
-    let says = "echo $NCCL_SOCKET_IFNAME $GLOO_SOCKET_IFNAME";
+fn check_interface_variables(cluster: &Cluster) {
+    let script = "echo $NCCL_SOCKET_IFNAME $GLOO_SOCKET_IFNAME";
     let gang = ["run", "--tag", "team=nlp", "--gpus", "1", "--nodes", "2"];
-    for contained in [&["--image", IMAGE][..], &[]] {
-        let run = cluster.cli(&[&gang[..], contained, &["--", "sh", "-c", says]].concat());
+    for image_args in [&["--image", IMAGE][..], &[]] {
+        let run = cluster.cli(&[&gang[..], image_args, &["--", "sh", "-c", script]].concat());
         assert!(run.expect(0).contains("=eth0 eth0"), "{run:?}");
     }
 }
 
 /// The names of nodes are the platform's own, and no machine knows them.
-fn meets_without_containers(cluster: &Cluster) {
+fn check_process_rendezvous(cluster: &Cluster) {
     let gang = ["run", "--tag", "team=nlp", "--gpus", "1", "--nodes", "2"];
-    let run = cluster.cli(&[&gang[..], &["--", "python3", "-c", MEETS]].concat());
+    let run = cluster.cli(&[&gang[..], &["--", "python3", "-c", RENDEZVOUS_SCRIPT]].concat());
     assert!(run.expect(0).contains("heard hello"), "{run:?}");
 }
 
 /// An image that one node has and nobody can pull: on the other the run would fail.
-fn goes_where_its_image_is(cluster: &Cluster) {
-    let engine = cluster.engine(2).expect("it has one");
+fn check_image_locality(cluster: &Cluster) {
+    let daemon = cluster.docker_host(2).expect("it has one");
     let image = "only-there:1";
-    let tag = ["--host", &engine, "tag", IMAGE, image];
+    let tag = ["--host", &daemon, "tag", IMAGE, image];
     cluster.on_machine("a2", "docker", &tag).expect(0);
-    let ask = ["run", "--tag", "team=nlp", "--gpus", "1", "--image", image];
+    let args = ["run", "--tag", "team=nlp", "--gpus", "1", "--image", image];
     eventually("the platform knows who has it", || {
-        let run = cluster.cli(&[&ask[..], &["--", "true"]].concat());
+        let run = cluster.cli(&[&args[..], &["--", "true"]].concat());
         (run.code == 0).then_some(())
     });
 }
 
-fn falls_with_one_member(cluster: &Cluster) {
+fn check_rank_failure_fails_gang(cluster: &Cluster) {
     let run = submit(cluster, "[ $RANK = 0 ] || exit 7; exec sleep 1000");
     let ended = cluster.cli(&["runs", "wait", &run]);
     assert_eq!(ended.code, 7, "{ended:?}");
 }
 
-fn lets_nobody_in(cluster: &Cluster) {
-    let run = submit(cluster, SPEAKS);
-    let said = eventually("the first has heard the second", || {
+fn check_isolation(cluster: &Cluster) {
+    let run = submit(cluster, WAIT_SCRIPT);
+    let output = eventually("the first has heard the second", || {
         let log = cluster.cli(&["runs", "logs", &run]).stdout;
         log.contains("heard ready").then_some(log)
     });
@@ -214,22 +214,22 @@ fn lets_nobody_in(cluster: &Cluster) {
     );
 
     // From a container beside them nothing arrives there, nor what only nodes may say to each other.
-    let place = said
+    let endpoint = output
         .lines()
         .find_map(|line| line.split_once("at "))
         .unwrap()
         .1;
-    let (address, port) = place.split_once(' ').unwrap();
-    assert!(address.starts_with("198.18."), "{said}");
+    let (address, port) = endpoint.split_once(' ').unwrap();
+    assert!(address.starts_with("198.18."), "{output}");
     let nodes = NODES.map(|machine| cluster.address(machine).to_string());
-    let intrude = ["--", "python3", "-c", INTRUDES, address, port];
-    let ask = ["run", "--tag", "team=nlp", "--image", super::docker::IMAGE];
-    let stranger = [&ask[..], &intrude, &nodes.each_ref().map(String::as_str)].concat();
-    let stranger = cluster.cli(&stranger);
-    let refused = stranger.expect(0).matches("no way to");
-    assert_eq!(refused.count(), 2, "{stranger:?}");
-    assert_eq!(lost(cluster, "dpt:4789"), 2);
-    assert_ne!(lost(cluster, "169.254.0.0/16"), 0);
+    let intrude = ["--", "python3", "-c", INTRUDER_SCRIPT, address, port];
+    let args = ["run", "--tag", "team=nlp", "--image", super::docker::IMAGE];
+    let outsider = [&args[..], &intrude, &nodes.each_ref().map(String::as_str)].concat();
+    let outsider = cluster.cli(&outsider);
+    let refused = outsider.expect(0).matches("no way to");
+    assert_eq!(refused.count(), 2, "{outsider:?}");
+    assert_eq!(dropped_packets(cluster, "dpt:4789"), 2);
+    assert_ne!(dropped_packets(cluster, "169.254.0.0/16"), 0);
     // Nor from a machine in the nodes' own network.
     for node in nodes {
         let connect = format!("exec 3<>/dev/tcp/{node}/{port}");
@@ -239,5 +239,5 @@ fn lets_nobody_in(cluster: &Cluster) {
 
     let over = ["exec", &run, "--member", "1", "--", "touch", "/tmp/over"];
     cluster.cli(&over).expect(0);
-    ends_well(cluster, &run);
+    assert_success_and_cleanup(cluster, &run);
 }

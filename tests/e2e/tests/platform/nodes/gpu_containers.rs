@@ -1,8 +1,8 @@
 //! GPUs of containers, as far as the engine can tell: it asks NVIDIA's hook for them as it would on a GPU node, and a
 //! stand-in puts files in the place of devices.
 
-use super::devices::{MPS_CONTROL, Rig, board, driver, make_program, with_processes};
-use platform_e2e::Engine;
+use super::devices::{GpuFixture, MPS_CONTROL, board, driver, with_processes, write_executable};
+use platform_e2e::DockerDaemon;
 use platform_e2e::wait::eventually;
 use serde_json::{Value, json};
 use std::io::Write as _;
@@ -31,10 +31,10 @@ subprocess.run([*inside, "install", "-D", program, f"{root}/usr/bin/nvidia-cuda-
 const SLEEP_S: &str = "86397";
 
 /// The process of this machine that is the sleeping workload of a container.
-fn sleeper() -> Option<u32> {
+fn sleep_pid() -> Option<u32> {
     let processes = std::fs::read_dir("/proc").ok()?.flatten();
-    let mut numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    numbers.find(|process| {
+    let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    pids.find(|process| {
         let line = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
         line == format!("sleep\0{SLEEP_S}\0").as_bytes()
     })
@@ -42,18 +42,18 @@ fn sleeper() -> Option<u32> {
 
 /// What an engine needs to give containers GPUs, and MPS with them.
 pub fn make_toolkit(programs: &Path) {
-    make_program(programs, "nvidia-ctk", TOOLKIT);
-    make_program(programs, "nvidia-container-runtime-hook", HOOK);
-    make_program(programs, "nvidia-cuda-mps-control", MPS_CONTROL);
+    write_executable(programs, "nvidia-ctk", TOOLKIT);
+    write_executable(programs, "nvidia-container-runtime-hook", HOOK);
+    write_executable(programs, "nvidia-cuda-mps-control", MPS_CONTROL);
 }
 
 /// An image in which there is no shell.
-fn make_bare_image(engine: &Engine) -> &'static str {
+fn make_bare_image(daemon: &DockerDaemon) -> &'static str {
     let name = "platform-test/bare:1";
     let mut build = Command::new("docker");
     build
         .args(["build", "--network", "none", "--tag", name, "-"])
-        .env("DOCKER_HOST", engine.address())
+        .env("DOCKER_HOST", daemon.address())
         .stdin(Stdio::piped())
         .stdout(Stdio::null());
     let mut building = build.spawn().expect("docker");
@@ -66,26 +66,26 @@ fn make_bare_image(engine: &Engine) -> &'static str {
 }
 
 #[test]
-fn a_container_sees_the_gpu_that_it_was_granted_alone_and_is_held_to_its_part() {
+fn container_sees_only_granted_gpu_and_is_memory_capped() {
     let programs = tempfile::tempdir().expect("a folder");
     make_toolkit(programs.path());
-    let Some(engine) = Engine::start_with(programs.path()) else {
+    let Some(daemon) = DockerDaemon::start_with(programs.path()) else {
         return;
     };
-    let rig = Rig::start(
+    let rig = GpuFixture::start(
         // One that could hold control groups itself would.
         driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1), board(2)]),
         Some(programs.path()),
         &["--mps"],
-        &[("DOCKER_HOST", engine.address())],
+        &[("DOCKER_HOST", daemon.address())],
     );
-    let submit = |name: &str, script: &str, part: Value| {
+    let submit = |name: &str, script: &str, resources: Value| {
         let mut spec = json!({
             "name": name, "command": ["sh", "-c", script], "tags": {"team": "nlp"},
             "image": "platform-test/busybox:1",
         });
-        if let (Some(spec), Some(part)) = (spec.as_object_mut(), part.as_object()) {
-            spec.extend(part.clone());
+        if let (Some(spec), Some(resources)) = (spec.as_object_mut(), resources.as_object()) {
+            spec.extend(resources.clone());
         }
         rig.platform.submit(name, &spec)
     };
@@ -94,15 +94,19 @@ fn a_container_sees_the_gpu_that_it_was_granted_alone_and_is_held_to_its_part() 
         device.as_str().unwrap_or_default().to_owned()
     };
 
-    let part = || json!({"gpu_share_milli": 400, "gpu_memory_mib": 4_096});
-    let tells = "env | grep ^CUDA_MPS_ | sort";
-    let greedy = submit("greedy", &format!("{tells}; exec sleep {SLEEP_S}"), part());
+    let resources = || json!({"gpu_share_milli": 400, "gpu_memory_mib": 4_096});
+    let print_mps_env = "env | grep ^CUDA_MPS_ | sort";
+    let greedy = submit(
+        "greedy",
+        &format!("{print_mps_env}; exec sleep {SLEEP_S}"),
+        resources(),
+    );
     let held = device(&rig.platform.wait_for(&greedy, &["running"]));
-    let look = "ls /dev | grep nvidia; echo $NVIDIA_VISIBLE_DEVICES";
+    let list_devices = "ls /dev | grep nvidia; echo $NVIDIA_VISIBLE_DEVICES";
     // It asks for all of them, and for the node's adapters, as many images do.
     let all = json!({"NVIDIA_VISIBLE_DEVICES": "all", "NVIDIA_MOFED": "enabled"});
     let all = json!({"gpus": 1, "environment": all});
-    let whole = submit("whole", look, all);
+    let whole = submit("whole", list_devices, all);
     let ended = rig.platform.wait_for_end(&whole);
     assert_eq!(ended["state"], "succeeded", "{ended:#}");
     let other = device(&ended);
@@ -110,21 +114,21 @@ fn a_container_sees_the_gpu_that_it_was_granted_alone_and_is_held_to_its_part() 
     let log = rig.platform.cli(&["logs", &whole]);
     assert_eq!(log.expect(0), format!("nvidia-{other}\n{other}\n"));
 
-    let is_shown = |run: &str, words: &str| {
-        eventually(&format!("{run}: {words}"), || {
+    let wait_until_shown = |run: &str, text: &str| {
+        eventually(&format!("{run}: {text}"), || {
             let shown = rig.platform.cli(&["runs", "show", run]);
-            shown.expect(0).contains(words).then_some(())
+            shown.expect(0).contains(text).then_some(())
         });
     };
-    is_shown(&greedy, "only the granted devices are visible");
-    is_shown(&greedy, "device memory cap 4 GiB, enforced by MPS");
+    wait_until_shown(&greedy, "only the granted devices are visible");
+    wait_until_shown(&greedy, "device memory cap 4 GiB, enforced by MPS");
     // The server's own part is left to it.
     let log = rig.platform.cli(&["logs", &greedy]);
-    let told = "CUDA_MPS_LOG_DIRECTORY=/tmp/mps\nCUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=4032M\n\
+    let details = "CUDA_MPS_LOG_DIRECTORY=/tmp/mps\nCUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0=4032M\n\
                 CUDA_MPS_PIPE_DIRECTORY=/tmp/mps\n";
-    assert_eq!(log.expect(0), told);
-    let mut bare = part();
-    bare["image"] = make_bare_image(&engine).into();
+    assert_eq!(log.expect(0), details);
+    let mut bare = resources();
+    bare["image"] = make_bare_image(&daemon).into();
     bare["command"] = json!([
         "busybox",
         "sh",
@@ -136,23 +140,23 @@ fn a_container_sees_the_gpu_that_it_was_granted_alone_and_is_held_to_its_part() 
         let log = rig.platform.cli(&["logs", &bare]);
         (log.stdout == ".\n").then_some(())
     });
-    is_shown(&bare, "device memory cap 4 GiB, enforced by watching");
+    wait_until_shown(&bare, "device memory cap 4 GiB, enforced by watching");
 
-    let process = eventually("the workload sleeps", sleeper);
-    let taken = json!([{"process": process, "memory_mib": 4_097}]);
+    let process = eventually("the workload sleeps", sleep_pid);
+    let usage = json!([{"process": process, "memory_mib": 4_097}]);
     let boards = [1, 2].map(|number| {
-        let is_its = held == format!("GPU-{number}");
-        with_processes(number, if is_its { taken.clone() } else { json!([]) })
+        let is_granted = held == format!("GPU-{number}");
+        with_processes(number, if is_granted { usage.clone() } else { json!([]) })
     });
-    rig.say(&boards);
+    rig.set_devices(&boards);
     let ended = rig.platform.wait_for_end(&greedy);
     assert_eq!(
         ended["attempts"][0]["end_kind"], "out-of-memory",
         "{ended:#}"
     );
-    let told = ended.to_string();
+    let details = ended.to_string();
     assert!(
-        told.contains("exceeded GPU memory cap: used 4097 MiB"),
+        details.contains("exceeded GPU memory cap: used 4097 MiB"),
         "{ended:#}"
     );
 }

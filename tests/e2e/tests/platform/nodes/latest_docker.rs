@@ -1,10 +1,10 @@
 //! What Debian's own engine cannot show: the newest one, on control groups of version 2, as a GPU node of today has them.
 
-use super::devices::{Rig, board, driver};
+use super::devices::{GpuFixture, board, driver};
 use super::gpu_containers::make_toolkit;
 use platform_e2e::platform::finish;
 use platform_e2e::small_disk::rerun;
-use platform_e2e::{Engine, eventually};
+use platform_e2e::{DockerDaemon, eventually};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -17,7 +17,7 @@ umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup
 "#;
 
 /// Devices as `nvidia-ctk cdi generate` writes them down, with files of this machine in their place.
-fn specify_devices(folder: &Path) {
+fn write_cdi_spec(folder: &Path) {
     let device = |number: u32| {
         let node = json!({"path": format!("/dev/nvidia{number}"), "hostPath": "/dev/zero"});
         json!({"name": format!("GPU-{number}"), "containerEdits": {"deviceNodes": [node]}})
@@ -28,8 +28,8 @@ fn specify_devices(folder: &Path) {
 }
 
 #[test]
-fn containers_have_their_gpus_by_cdi_their_caps_by_the_driver_and_outlive_the_engine() {
-    if !Engine::require_newest() {
+fn cdi_container_has_driver_cap_and_survives_docker_restart() {
+    if !DockerDaemon::require_newest() {
         return;
     }
     if std::env::var_os(INSIDE).is_none() {
@@ -38,28 +38,28 @@ fn containers_have_their_gpus_by_cdi_their_caps_by_the_driver_and_outlive_the_en
     }
     let folder = tempfile::tempdir().expect("a folder");
     make_toolkit(folder.path());
-    specify_devices(folder.path());
-    let mut engine = Engine::start_newest(folder.path(), folder.path());
-    let mut rig = Rig::start(
+    write_cdi_spec(folder.path());
+    let mut daemon = DockerDaemon::start_newest(folder.path(), folder.path());
+    let mut rig = GpuFixture::start(
         driver(&[], &[board(1), board(2)]),
         Some(folder.path()),
         &[],
-        &[("DOCKER_HOST", engine.address())],
+        &[("DOCKER_HOST", daemon.address())],
     );
-    let submit = |name: &str, script: &str, part: &Value| {
+    let submit = |name: &str, script: &str, resources: &Value| {
         let mut spec = json!({
             "name": name, "command": ["sh", "-c", script], "tags": {"team": "nlp"},
             "image": "platform-test/busybox:1",
         });
-        if let (Some(spec), Some(part)) = (spec.as_object_mut(), part.as_object()) {
-            spec.extend(part.clone());
+        if let (Some(spec), Some(resources)) = (spec.as_object_mut(), resources.as_object()) {
+            spec.extend(resources.clone());
         }
         rig.platform.submit(name, &spec)
     };
     let ticks = "for tick in $(seq 60); do echo tick $tick; sleep 0.2; done";
     let capped = json!({"gpu_share_milli": 400, "gpu_memory_mib": 4_096});
-    let lives = submit("lives", ticks, &capped);
-    let held = rig.platform.wait_for(&lives, &["running"]);
+    let survivor = submit("lives", ticks, &capped);
+    let held = rig.platform.wait_for(&survivor, &["running"]);
     let held = held["attempts"][0]["members"][0]["devices"][0]["device"].clone();
 
     let whole = submit(
@@ -74,9 +74,9 @@ fn containers_have_their_gpus_by_cdi_their_caps_by_the_driver_and_outlive_the_en
     assert_eq!(log.expect(0), format!("nvidia{other}\n3\n"));
 
     let shown = eventually("the driver holds it to its part", || {
-        let shown = rig.platform.cli(&["runs", "show", &lives]);
-        let words = "device memory cap 4 GiB, enforced by the driver for its control group";
-        shown.expect(0).contains(words).then_some(shown.stdout)
+        let shown = rig.platform.cli(&["runs", "show", &survivor]);
+        let expected = "device memory cap 4 GiB, enforced by the driver for its control group";
+        shown.expect(0).contains(expected).then_some(shown.stdout)
     });
     let limits = rig.limits();
     let mut limits = limits.iter().filter(|limit| limit["device"] == held);
@@ -85,26 +85,26 @@ fn containers_have_their_gpus_by_cdi_their_caps_by_the_driver_and_outlive_the_en
     let container = finish(
         Command::new("docker")
             .args(["ps", "--quiet", "--no-trunc"])
-            .env("DOCKER_HOST", engine.address()),
+            .env("DOCKER_HOST", daemon.address()),
     );
-    let group = limit["control_group"].as_str().unwrap_or_default();
+    let cgroup = limit["control_group"].as_str().unwrap_or_default();
     assert!(
-        group.ends_with(container.expect(0).trim()),
+        cgroup.ends_with(container.expect(0).trim()),
         "{limit} {shown}"
     );
 
     // Not even an agent that starts meanwhile gives it up.
-    engine.stop();
+    daemon.stop();
     rig.platform.crash_and_restart();
-    engine.begin();
-    let ended = rig.platform.wait_for_end(&lives);
+    daemon.launch();
+    let ended = rig.platform.wait_for_end(&survivor);
     let attempts = ended["attempts"].as_array().map(Vec::len);
     assert_eq!(
         (&ended["state"], attempts),
         (&json!("succeeded"), Some(1)),
         "{ended:#}"
     );
-    let log = rig.platform.cli(&["logs", &lives]);
+    let log = rig.platform.cli(&["logs", &survivor]);
     let ticks = log
         .expect(0)
         .lines()

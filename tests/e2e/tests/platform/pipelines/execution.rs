@@ -49,26 +49,26 @@ pub fn steps(pipeline: &Value) -> &[Value] {
     pipeline["steps"].as_array().unwrap()
 }
 
-fn shown(platform: &Platform, name: &str) -> Value {
+fn show_pipeline(platform: &Platform, name: &str) -> Value {
     platform.cli(&["pipelines", "show", name, "--json"]).json()
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
 #[test]
-fn steps_are_runs_and_only_those_run_again_whose_code_or_data_has_changed() {
+fn reruns_only_steps_with_changed_code_or_data() {
     let platform = Platform::start();
     let folder = platform.code("letters", &[("letters.py", COUNTING)]);
     let data = platform
         .code("data", &[("words.txt", "aa ab")])
         .join("words.txt");
-    let parameter = format!("path={}", text(&data));
-    let run = |more: &[&str], best: &str| {
+    let parameter = format!("path={}", path_str(&data));
+    let run = |extra_args: &[&str], best: &str| {
         let arguments = [
             &["pipelines", "run", "letters.py", "--param", &parameter],
-            more,
+            extra_args,
         ]
         .concat();
         let ran = platform.cli_in(&folder, &arguments);
@@ -78,14 +78,14 @@ fn steps_are_runs_and_only_those_run_again_whose_code_or_data_has_changed() {
             ran.stdout,
             ran.stderr
         );
-        let pipeline = shown(&platform, "letters");
+        let pipeline = show_pipeline(&platform, "letters");
         steps(&pipeline)
             .iter()
             .map(|step| step["cached"] == true)
             .collect::<Vec<_>>()
     };
     assert_eq!(run(&[], "a"), [false; 3]);
-    let first = shown(&platform, "letters");
+    let first = show_pipeline(&platform, "letters");
     let counting = platform.run(steps(&first)[1]["run"].as_str().unwrap());
     assert_eq!(
         (&first["run"]["spec"]["gpus"], &counting["spec"]["gpus"]),
@@ -120,7 +120,7 @@ fn steps_are_runs_and_only_those_run_again_whose_code_or_data_has_changed() {
     assert_eq!(runs(), before);
     let picture = folder.join("steps.svg");
     platform
-        .cli(&["pipelines", "show", "letters", "--svg", text(&picture)])
+        .cli(&["pipelines", "show", "letters", "--svg", path_str(&picture)])
         .expect(0);
     assert!(fs::read_to_string(picture).unwrap().contains("count × 2"));
 }
@@ -166,30 +166,29 @@ fragile()
 "#;
 
 #[test]
-fn a_killed_pipeline_goes_on_where_it_was_catches_errors_of_steps_and_takes_its_steps_along_when_stopped()
- {
+fn pipeline_resumes_after_kill_catches_errors_and_cancels_steps() {
     let platform = Platform::start();
     let folder = platform.code("fragile", &[("fragile.py", FRAGILE)]);
-    let signs = platform.code("signs", &[("first", "")]);
-    let variable = format!("SIGNS={}", text(&signs));
+    let markers = platform.code("signs", &[("first", "")]);
+    let variable = format!("SIGNS={}", path_str(&markers));
     let submitted = platform.cli_in(
         &folder,
         &["run", "--detach", "--env", &variable, "fragile.py"],
     );
     let id = submitted.expect(0).trim().to_owned();
-    let wait_for_calls = |wanted: &str| {
-        eventually(wanted, || {
+    let wait_for_calls = |expected: &str| {
+        eventually(expected, || {
             assert!(
                 platform.run(&id)["ended_us"].is_null(),
                 "{}",
                 platform.cli(&["logs", &id]).stdout
             );
-            (fs::read_to_string(signs.join("calls")).ok()? == wanted).then_some(())
+            (fs::read_to_string(markers.join("calls")).ok()? == expected).then_some(())
         });
     };
     wait_for_calls("first\nsecond\n");
     signal(
-        fs::read_to_string(signs.join("process"))
+        fs::read_to_string(markers.join("process"))
             .unwrap()
             .parse()
             .unwrap(),
@@ -198,7 +197,7 @@ fn a_killed_pipeline_goes_on_where_it_was_catches_errors_of_steps_and_takes_its_
     eventually("its next attempt runs", || {
         (platform.run(&id)["attempts"][1]["state"] == "running").then_some(())
     });
-    fs::write(signs.join("second"), "").unwrap();
+    fs::write(markers.join("second"), "").unwrap();
     wait_for_calls("first\nsecond\nnever\n");
     let log = platform.cli(&["pipelines", "logs", "fragile", "--step", "divide"]);
     assert!(log.expect(0).contains("ZeroDivisionError"));
@@ -207,14 +206,14 @@ fn a_killed_pipeline_goes_on_where_it_was_catches_errors_of_steps_and_takes_its_
         .cli(&["pipelines", "stop", "fragile", "--yes"])
         .expect(0);
     eventually("its step has ended with it", || {
-        let pipeline = shown(&platform, "fragile");
+        let pipeline = show_pipeline(&platform, "fragile");
         let states: Vec<&Value> = steps(&pipeline).iter().map(|step| &step["state"]).collect();
         (states == ["succeeded", "succeeded", "failed", "cancelled"]).then_some(())
     });
 }
 
 #[test]
-fn a_pipeline_and_its_steps_run_in_containers() {
+fn pipeline_and_steps_run_in_containers() {
     if !require_docker() {
         return;
     }
@@ -240,7 +239,7 @@ fn a_pipeline_and_its_steps_run_in_containers() {
             .contains("best: b")
     );
     let step = platform.run(
-        steps(&shown(&platform, "letters"))[0]["run"]
+        steps(&show_pipeline(&platform, "letters"))[0]["run"]
             .as_str()
             .unwrap(),
     );
@@ -262,7 +261,7 @@ def report():
 "#;
 
 #[test]
-fn schedules_start_on_new_data_after_a_pipeline_and_at_times_and_pause_after_failures() {
+fn schedules_fire_on_triggers_and_pause_after_failures() {
     let platform = Platform::start();
     let folder = platform.code("chain", &[("chain.py", CHAIN)]);
     let data = platform.code("data", &[("rows.csv", "1")]);
@@ -274,7 +273,7 @@ fn schedules_start_on_new_data_after_a_pipeline_and_at_times_and_pause_after_fai
     schedule(&["chain.py:load", "--cron", "0 0 30 2 *"]).expect(2);
     let on_change = [
         "--on-change",
-        text(&data),
+        path_str(&data),
         "--check-every",
         "1s",
         "--param",

@@ -3,7 +3,7 @@
 
 use super::execution::steps;
 use platform_e2e::ports::free_address;
-use platform_e2e::{Cluster, Http, Postgres, eventually, finish};
+use platform_e2e::{Cluster, HttpClient, Postgres, eventually, finish};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Child;
@@ -57,9 +57,9 @@ def nightly(path):
 "#;
 
 /// 400 sizes from `least` on, and which of them are large.
-fn data(least: u32, is_large: fn(u32) -> bool) -> Value {
+fn data(min: u32, is_large: fn(u32) -> bool) -> Value {
     let rows: Vec<[f64; 1]> = (0..400)
-        .map(|step| [f64::from(least) + f64::from(step) / 100.0])
+        .map(|step| [f64::from(min) + f64::from(step) / 100.0])
         .collect();
     let labels: Vec<u8> = (0..400).map(|step| u8::from(is_large(step))).collect();
     json!({"rows": rows, "labels": labels})
@@ -75,18 +75,18 @@ impl Drop for Gateway {
 }
 
 /// What a command prints, once a leader answers.
-fn read(cluster: &Cluster, arguments: &[&str]) -> Value {
+fn cli_json(cluster: &Cluster, arguments: &[&str]) -> Value {
     eventually("a leader answers", || {
-        let answer = cluster.cli(&[arguments, &["--json"]].concat());
-        (answer.code == 0).then(|| answer.json())
+        let output = cluster.cli(&[arguments, &["--json"]].concat());
+        (output.code == 0).then(|| output.json())
     })
 }
 
 /// The pipeline that comes after this run, when it has ended. Callers ask the model meanwhile.
-fn next_pipeline(cluster: &Cluster, after: &Value, mut ask: impl FnMut()) -> Value {
+fn next_pipeline(cluster: &Cluster, after: &Value, mut send_traffic: impl FnMut()) -> Value {
     let ended = eventually("the next pipeline has ended", || {
-        ask();
-        let pipeline = read(cluster, &["pipelines", "show", "nightly"]);
+        send_traffic();
+        let pipeline = cli_json(cluster, &["pipelines", "show", "nightly"]);
         (pipeline["run"]["id"] != *after && pipeline["run"]["ended_us"].is_u64())
             .then_some(pipeline)
     });
@@ -96,19 +96,19 @@ fn next_pipeline(cluster: &Cluster, after: &Value, mut ask: impl FnMut()) -> Val
 }
 
 #[test]
-fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_leader_dies() {
+fn drift_retrains_and_deploys_across_leader_failover() {
     let Some(server) = Postgres::start() else {
         return;
     };
     let mut cluster = Cluster::start_on(3, Some(server.database()));
     cluster.join_node("node-1", "4xA100-80G");
-    let created = read(
+    let created = cli_json(
         &cluster,
         &["tokens", "create", "--user", "gateway", "--role", "gateway"],
     );
     let address = free_address();
     let _gateway = Gateway(cluster.gateway(address, created["secret"].as_str().unwrap()));
-    let gateway = Http {
+    let gateway = HttpClient {
         address,
         token: Some(cluster.token().to_owned()),
     };
@@ -119,17 +119,17 @@ fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_l
             .expect_ok()
     };
 
-    let (project, signs) = (
+    let (project, markers) = (
         cluster.folder().join("project"),
         tempfile::tempdir().unwrap(),
     );
-    let (signs, path) = (signs.path(), signs.path().join("data.json"));
+    let (markers, path) = (markers.path(), markers.path().join("data.json"));
     fs::create_dir(&project).unwrap();
     fs::write(project.join("nightly.py"), NIGHTLY).unwrap();
     fs::write(&path, data(0, |step| step > 200).to_string()).unwrap();
     let (parameter, variable) = (
         format!("path={}", path.display()),
-        format!("SIGNS={}", signs.display()),
+        format!("SIGNS={}", markers.display()),
     );
     let administrator = cluster.administrator();
     let in_project = |command: &[&str]| {
@@ -141,7 +141,7 @@ fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_l
         finish(administrator.command(&arguments).current_dir(&project))
     };
     in_project(&["pipelines", "run"]).expect(0);
-    let first = read(&cluster, &["pipelines", "show", "nightly"]);
+    let first = cli_json(&cluster, &["pipelines", "show", "nightly"]);
     assert_eq!(
         first["decisions"],
         json!([{"model": "churn", "version": 1, "outcome": "production"}])
@@ -149,25 +149,28 @@ fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_l
     in_project(&["schedule", "--on-alert", "churn"]).expect(0);
 
     // The world changes: all sizes grow.
-    let grown = data(10, |step| step > 200);
-    fs::write(&path, grown.to_string()).unwrap();
-    fs::write(signs.join("hold"), "").unwrap();
+    let shifted = data(10, |step| step > 200);
+    fs::write(&path, shifted.to_string()).unwrap();
+    fs::write(markers.join("hold"), "").unwrap();
     let trainings = || {
-        fs::read_to_string(signs.join("trained"))
+        fs::read_to_string(markers.join("trained"))
             .unwrap()
             .lines()
             .count()
     };
-    let drifted = json!({"rows": grown["rows"]});
+    let drifted = json!({"rows": shifted["rows"]});
     eventually("the drift has started the training", || {
         post("/churn", &drifted);
         (trainings() == 6).then_some(())
     });
-    assert_eq!(read(&cluster, &["alerts"])["alerts"][0]["kind"], "drift");
+    assert_eq!(
+        cli_json(&cluster, &["alerts"])["alerts"][0]["kind"],
+        "drift"
+    );
     cluster.kill(cluster.leader());
-    fs::remove_file(signs.join("hold")).unwrap();
-    let ask_often = || (0..40).for_each(|_| drop(post("/churn", &json!([[11.0]]))));
-    let second = next_pipeline(&cluster, &first["run"]["id"], ask_often);
+    fs::remove_file(markers.join("hold")).unwrap();
+    let send_traffic = || (0..40).for_each(|_| drop(post("/churn", &json!([[11.0]]))));
+    let second = next_pipeline(&cluster, &first["run"]["id"], send_traffic);
     assert_eq!(
         second["decisions"],
         json!([{"model": "churn", "version": 2, "outcome": "production"}])
@@ -188,14 +191,14 @@ fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_l
     // Nothing has run twice.
     assert_eq!(trainings(), 6);
     assert_eq!(
-        read(&cluster, &["pipelines", "list"])["pipelines"]
+        cli_json(&cluster, &["pipelines", "list"])["pipelines"]
             .as_array()
             .unwrap()
             .len(),
         2
     );
     assert_eq!(
-        read(&cluster, &["models", "show", "churn"])["versions"]
+        cli_json(&cluster, &["models", "show", "churn"])["versions"]
             .as_array()
             .unwrap()
             .len(),
@@ -213,13 +216,13 @@ fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_l
     let all = || steps(&first).iter().chain(steps(&second));
     assert!(all().all(|step| (step["cost_micro"] != 0) == (step["function"] == "train")));
     let charged: u64 = all().map(|step| step["cost_micro"].as_u64().unwrap()).sum();
-    let report = read(&cluster, &["cost", "--by", "step"]);
-    let of_train = report["rows"]
+    let report = cli_json(&cluster, &["cost", "--by", "step"]);
+    let train_row = report["rows"]
         .as_array()
         .unwrap()
         .iter()
         .find(|row| row["key"] == "train");
-    let reported = of_train.unwrap_or_else(|| panic!("{report}"))["cost_micro"]
+    let reported = train_row.unwrap_or_else(|| panic!("{report}"))["cost_micro"]
         .as_u64()
         .unwrap();
     assert!(
@@ -227,7 +230,7 @@ fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_l
         "{reported} and {charged} differ by more than their rounding"
     );
 
-    let lineage = read(&cluster, &["models", "lineage", "churn"]);
+    let lineage = cli_json(&cluster, &["models", "lineage", "churn"]);
     let names: Vec<&Value> = steps(&lineage).iter().map(|step| &step["name"]).collect();
     assert_eq!(
         (&lineage["version"], names.len(), names[1]),
@@ -256,17 +259,20 @@ fn drift_starts_a_pipeline_that_brings_a_new_version_into_production_while_the_l
             .contains("live accuracy of churn v2"),
         "{third}"
     );
-    let kept = &third["decisions"][0];
+    let decision = &third["decisions"][0];
     assert_eq!(
-        (&kept["version"], &kept["outcome"]),
+        (&decision["version"], &decision["outcome"]),
         (&json!(3), &json!("kept"))
     );
     assert!(
-        kept["reason"].as_str().unwrap().contains("val_accuracy"),
-        "{kept}"
+        decision["reason"]
+            .as_str()
+            .unwrap()
+            .contains("val_accuracy"),
+        "{decision}"
     );
     assert_eq!(
-        read(&cluster, &["deployments", "show", "churn"])["production"],
+        cli_json(&cluster, &["deployments", "show", "churn"])["production"],
         2
     );
 }

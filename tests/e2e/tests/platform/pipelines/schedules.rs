@@ -3,7 +3,7 @@
 use platform_e2e::Platform;
 
 #[test]
-fn another_script_with_the_same_pipeline_name_needs_a_name() {
+fn schedule_name_collision_requires_explicit_name() {
     let platform = Platform::start();
     let code =
         "import engineersofai_platform as platform\n\n@platform.pipeline\ndef main():\n    pass\n";

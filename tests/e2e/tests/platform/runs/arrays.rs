@@ -1,7 +1,7 @@
 //! Runs that belong together, from the command line to real processes: those that follow others, arrays
 //! and sweeps.
 
-use super::guardrails::refused;
+use super::guardrails::assert_rejected;
 use platform_e2e::platform::finish;
 use platform_e2e::{Platform, eventually};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ fn detach(platform: &Platform, folder: &Path, arguments: &[&str]) -> String {
 }
 
 /// A run that holds until a file appears, and then exits with this code.
-fn until_let_go(platform: &Platform, key: &str, code: i32) -> (String, std::path::PathBuf) {
+fn submit_gated(platform: &Platform, key: &str, code: i32) -> (String, std::path::PathBuf) {
     let gate = platform.folder().join(format!("let-go-{key}"));
     let script = format!(
         "while [ ! -e '{}' ]; do sleep 0.05; done; exit {code}",
@@ -33,15 +33,15 @@ fn until_let_go(platform: &Platform, key: &str, code: i32) -> (String, std::path
     (run, gate)
 }
 
-fn explained(platform: &Platform, run: &str) -> Value {
+fn explain(platform: &Platform, run: &str) -> Value {
     platform.cli(&["runs", "explain", run, "--json"]).json()
 }
 
 #[test]
-fn a_run_starts_only_after_the_run_that_it_follows() {
+fn run_starts_only_after_its_dependency() {
     let platform = Platform::start();
     let folder = platform.code("work", &[("train.py", "print('evaluated')\n")]);
-    let (first, gate) = until_let_go(&platform, "first", 0);
+    let (first, gate) = submit_gated(&platform, "first", 0);
     let second = detach(&platform, &folder, &["--after", &first, "train.py"]);
     let third = detach(
         &platform,
@@ -51,10 +51,10 @@ fn a_run_starts_only_after_the_run_that_it_follows() {
     for run in [&second, &third] {
         assert_eq!(platform.run(run)["state"], "held");
     }
-    let waits = explained(&platform, &second);
-    assert_eq!(waits["tier"], "held", "{waits:#}");
+    let pending = explain(&platform, &second);
+    assert_eq!(pending["tier"], "held", "{pending:#}");
     assert_eq!(
-        waits["summary"],
+        pending["summary"],
         format!("starts once {first} has succeeded")
     );
     let held = platform
@@ -70,17 +70,17 @@ fn a_run_starts_only_after_the_run_that_it_follows() {
 }
 
 #[test]
-fn what_follows_a_failure_is_cancelled_with_its_reason_or_refused_at_once() {
+fn failed_dependency_cancels_or_rejects_dependents() {
     let platform = Platform::start();
     let folder = platform.code("work", &[("train.py", "print('never')\n")]);
-    let (first, gate) = until_let_go(&platform, "first", 3);
+    let (first, gate) = submit_gated(&platform, "first", 3);
     let second = detach(&platform, &folder, &["--after", &first, "train.py"]);
     std::fs::write(gate, "").expect("written");
     let ended = platform.wait_for_end(&second);
     assert_eq!(ended["state"], "cancelled", "{ended:#}");
-    let why =
+    let reason =
         format!("cancelled by the platform: {first}, whose success it was to follow, has failed");
-    assert_eq!(ended["detail"], why);
+    assert_eq!(ended["detail"], reason);
     assert_eq!(ended["attempts"], json!([]));
 
     let run = |after: &str| {
@@ -89,7 +89,7 @@ fn what_follows_a_failure_is_cancelled_with_its_reason_or_refused_at_once() {
             &["run", "--tag", "team=nlp", "--after", after, "train.py"],
         )
     };
-    refused(
+    assert_rejected(
         &run(&first),
         5,
         &[
@@ -97,8 +97,8 @@ fn what_follows_a_failure_is_cancelled_with_its_reason_or_refused_at_once() {
             &format!("{first}:any"),
         ],
     );
-    refused(&run("run-9999"), 4, &["run-9999 does not exist"]);
-    refused(
+    assert_rejected(&run("run-9999"), 4, &["run-9999 does not exist"]);
+    assert_rejected(
         &run("run-1:maybe"),
         2,
         &["run-17, run-17:ok, run-17:any, array-17"],
@@ -108,7 +108,7 @@ fn what_follows_a_failure_is_cancelled_with_its_reason_or_refused_at_once() {
         "secret",
         &json!({"name": "secret", "command": ["true"], "gpus": 0, "tenant": "vision", "tags": {"team": "vision"}}),
     );
-    refused(&run(&secret), 4, &[&format!("{secret} does not exist")]);
+    assert_rejected(&run(&secret), 4, &[&format!("{secret} does not exist")]);
 }
 
 /// Says what it is, waits until it is let go, and keeps its parameters.
@@ -133,18 +133,18 @@ fn element_folder(platform: &Platform) -> (std::path::PathBuf, String) {
 
 /// Waits until an array is as wanted, by the counts that its view shows.
 #[track_caller]
-fn wait_for_array(platform: &Platform, array: &str, wanted: &Value) -> Value {
+fn wait_for_array(platform: &Platform, array: &str, expected: &Value) -> Value {
     let path = format!("/v1/arrays/{array}");
-    eventually(&format!("{array} has {wanted}"), || {
+    eventually(&format!("{array} has {expected}"), || {
         let view = platform.http().get(&path);
-        let fields = wanted.as_object()?;
+        let fields = expected.as_object()?;
         let all = fields.iter().all(|(key, value)| view[key] == *value);
         all.then_some(view)
     })
 }
 
 #[test]
-fn an_array_runs_so_many_at_once_and_is_shown_and_cancelled_as_one() {
+fn array_limits_concurrency_and_is_managed_as_unit() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     let run = |arguments: &[&str]| {
@@ -155,14 +155,14 @@ fn an_array_runs_so_many_at_once_and_is_shown_and_cancelled_as_one() {
     let plan = planned.expect(0);
     assert!(plan.contains("20 runs, 3 at once"), "{plan}");
     assert!(plan.contains("with 3 at once"), "{plan}");
-    for (array, words) in [
+    for (array, expected) in [
         ("0-99%0", "with 0 elements at once"),
         ("5-3", "the range 5-3 is empty"),
         ("0-999999", "1000000 elements are asked for"),
         ("x", "0-99, 0-99%8, 1,3,7 or 0-10:2"),
     ] {
-        let refusal = run(&["--array", array, "train.py", &gate]);
-        refused(&refusal, 2, &[words]);
+        let rejection = run(&["--array", array, "train.py", &gate]);
+        assert_rejected(&rejection, 2, &[expected]);
     }
 
     let detached = run(&["--detach", "--array", "0-19%3", "train.py", &gate]);
@@ -181,7 +181,7 @@ fn an_array_runs_so_many_at_once_and_is_shown_and_cancelled_as_one() {
     let first = elements[19]["id"].as_str().expect("an id");
     let last = elements[0]["id"].as_str().expect("an id");
     assert_eq!(elements[0]["element"]["index"], 19);
-    let held = explained(&platform, last);
+    let held = explain(&platform, last);
     assert_eq!(
         (&held["tier"], &held["summary"]),
         (&json!("held"), &json!("3 of 3 of its array run"))
@@ -193,16 +193,16 @@ fn an_array_runs_so_many_at_once_and_is_shown_and_cancelled_as_one() {
         "{lines:#?}"
     );
     platform.wait_for(first, &["running"]);
-    let said = format!("index 0 of 20 in {array} [] {{}}");
+    let expected_line = format!("index 0 of 20 in {array} [] {{}}");
     eventually("its log says its index", || {
         platform
             .cli(&["logs", first])
             .stdout
-            .contains(&said)
+            .contains(&expected_line)
             .then_some(())
     });
 
-    refused(&platform.cli(&["stop", &array]), 2, &["--yes"]);
+    assert_rejected(&platform.cli(&["stop", &array]), 2, &["--yes"]);
     platform.cli(&["stop", &array, "--yes"]).expect(0);
     let waited = platform.cli(&["runs", "wait", &array]);
     assert_eq!(waited.code, 143, "{waited:?}");
@@ -213,7 +213,7 @@ fn an_array_runs_so_many_at_once_and_is_shown_and_cancelled_as_one() {
     );
     let shown = platform.cli(&["runs", "show", &array]);
     assert!(shown.expect(0).contains("20 of 20 ended, 20 cancelled"));
-    refused(
+    assert_rejected(
         &platform.cli(&["stop", &array, "--yes"]),
         1,
         &["has already ended"],
@@ -221,7 +221,7 @@ fn an_array_runs_so_many_at_once_and_is_shown_and_cancelled_as_one() {
 }
 
 #[test]
-fn an_attached_array_says_how_far_it_is_and_fails_with_its_elements() {
+fn attached_array_reports_progress_and_element_failures() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     std::fs::write(&gate, "").expect("written");
@@ -243,7 +243,7 @@ fn an_attached_array_says_how_far_it_is_and_fails_with_its_elements() {
 }
 
 #[test]
-fn what_follows_an_array_starts_after_its_last_element() {
+fn array_dependency_waits_for_all_elements() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     let array = detach(&platform, &folder, &["--array", "0-1", "train.py", &gate]);
@@ -252,8 +252,8 @@ fn what_follows_an_array_starts_after_its_last_element() {
         &folder,
         &["--after", &array, "--array", "7", "train.py", &gate],
     );
-    let waits = wait_for_array(&platform, &next, &json!({"state": "held"}));
-    assert_eq!(waits["spec"]["after"], json!([format!("{array}:ok")]));
+    let pending = wait_for_array(&platform, &next, &json!({"state": "held"}));
+    assert_eq!(pending["spec"]["after"], json!([format!("{array}:ok")]));
     std::fs::write(&gate, "").expect("written");
     wait_for_array(&platform, &next, &json!({"state": "succeeded"}));
     let before = platform.http().get(&format!("/v1/arrays/{array}"));
@@ -261,7 +261,7 @@ fn what_follows_an_array_starts_after_its_last_element() {
 }
 
 #[test]
-fn a_sweep_gives_each_run_its_parameters_and_they_can_be_compared() {
+fn sweep_passes_and_tracks_parameters_per_run() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     std::fs::write(&gate, "").expect("written");
@@ -273,8 +273,8 @@ fn a_sweep_gives_each_run_its_parameters_and_they_can_be_compared() {
         &command[..],
     ];
     let plan = platform.cli_in(&folder, &dry.concat());
-    for words in ["4 runs, 2 at once", "depth=2 lr=0.1", "and 1 more"] {
-        assert!(plan.expect(0).contains(words), "{words}: {plan:?}");
+    for expected in ["4 runs, 2 at once", "depth=2 lr=0.1", "and 1 more"] {
+        assert!(plan.expect(0).contains(expected), "{expected}: {plan:?}");
     }
     let array = detach(&platform, &folder, &[&sweep[..], &command[..]].concat());
     wait_for_array(&platform, &array, &json!({"state": "succeeded", "size": 4}));
@@ -328,7 +328,7 @@ fn a_sweep_gives_each_run_its_parameters_and_they_can_be_compared() {
     let (one, other) = (draw(), draw());
     assert_eq!(drawn(&one), drawn(&other));
     assert_eq!(drawn(&one).len(), 3);
-    refused(
+    assert_rejected(
         &platform.cli_in(&folder, &["run", "--sweep", "a=1..1000000", "train.py"]),
         2,
         &["the grid has 1000000 combinations", "at most 10000"],
@@ -336,7 +336,7 @@ fn a_sweep_gives_each_run_its_parameters_and_they_can_be_compared() {
 }
 
 #[test]
-fn a_script_starts_a_sweep_with_the_sdk() {
+fn sdk_starts_sweep() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     std::fs::write(&gate, "").expect("written");
@@ -357,18 +357,18 @@ fn a_script_starts_a_sweep_with_the_sdk() {
             .env("PLATFORM_HOME", platform.home())
             .env("PLATFORM_BINARY", platform_e2e::binary()),
     );
-    let told: Vec<&str> = started.expect(0).lines().collect();
+    let lines: Vec<&str> = started.expect(0).lines().collect();
     assert!(
-        told[1].contains("the sweep was not started") && started.stdout.contains("nobody"),
-        "{told:#?}"
+        lines[1].contains("the sweep was not started") && started.stdout.contains("nobody"),
+        "{lines:#?}"
     );
-    let view = wait_for_array(&platform, told[0], &json!({"state": "succeeded"}));
+    let view = wait_for_array(&platform, lines[0], &json!({"state": "succeeded"}));
     assert_eq!((&view["size"], &view["most_alive"]), (&json!(3), &json!(1)));
     assert_eq!(view["spec"]["priority_class"], "low");
 }
 
 #[test]
-fn an_array_of_another_tenant_is_not_told_from_none() {
+fn array_of_another_tenant_is_not_found() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
     let array = detach(&platform, &folder, &["--array", "0-1", "train.py", &gate]);

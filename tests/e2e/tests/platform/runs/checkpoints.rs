@@ -1,6 +1,6 @@
 //! Checkpoints come back after a retry, a preemption, a stall and a crash, and never in part.
 
-use crate::nodes::docker::{IMAGE, with_engine};
+use crate::nodes::docker::{IMAGE, start_with_docker};
 use platform_e2e::random::Random;
 use platform_e2e::{Platform, SecondNode, eventually};
 use serde_json::{Value, json};
@@ -18,13 +18,13 @@ pub fn log(platform: &Platform, run: &str) -> String {
 }
 
 /// Waits until the run has succeeded and uploaded everything, and returns what is tracked of it.
-pub fn succeeded(platform: &Platform, run: &str) -> Value {
+pub fn wait_for_success(platform: &Platform, run: &str) -> Value {
     let waited = platform.cli(&["runs", "wait", run]);
     assert_eq!(waited.code, 0, "{waited:?}\n{}", log(platform, run));
     platform.http().get(&format!("/v1/tracking/{run}"))
 }
 
-fn without_waits(platform: Platform) -> Platform {
+fn without_delays(platform: Platform) -> Platform {
     platform
         .cli(&[
             "policy",
@@ -40,7 +40,7 @@ fn without_waits(platform: Platform) -> Platform {
 
 fn preempt_at(platform: &Platform, run: &str, line: &str) {
     eventually(line, || log(platform, run).contains(line).then_some(()));
-    succeeded(platform, &submit(platform, "", "--gpus 8 --priority high"));
+    wait_for_success(platform, &submit(platform, "", "--gpus 8 --priority high"));
 }
 
 const FAILS_ONCE: &str = r#"
@@ -61,7 +61,7 @@ with platform.training_run() as run:
         assert start or step < 7
 "#;
 
-fn curve(platform: &Platform, run: &str) -> Vec<i64> {
+fn loss_steps(platform: &Platform, run: &str) -> Vec<i64> {
     let series = platform
         .http()
         .get(&format!("/v1/tracking/{run}/metrics?key=loss"));
@@ -73,10 +73,10 @@ fn curve(platform: &Platform, run: &str) -> Vec<i64> {
 }
 
 #[test]
-fn a_retry_and_a_new_run_resume_and_continue_one_curve() {
-    let platform = without_waits(Platform::start());
+fn retry_and_resume_from_continue_metric_series() {
+    let platform = without_delays(Platform::start());
     let run = submit(&platform, FAILS_ONCE, "--retries 1");
-    let tracked = succeeded(&platform, &run);
+    let tracked = wait_for_success(&platform, &run);
     assert!(log(&platform, &run).contains("starts at 6"));
     for command in [&["logs", &run][..], &["runs", "show", &run]] {
         assert!(
@@ -86,14 +86,14 @@ fn a_retry_and_a_new_run_resume_and_continue_one_curve() {
                 .contains("resumed from step 6, saved ")
         );
     }
-    assert_eq!(curve(&platform, &run), Vec::from_iter(0..12));
+    assert_eq!(loss_steps(&platform, &run), Vec::from_iter(0..12));
     let steps = |tracked: &Value| {
         Value::from_iter(
             tracked["checkpoints"]
                 .as_array()
                 .unwrap()
                 .iter()
-                .map(|one| one["step"].clone()),
+                .map(|checkpoint| checkpoint["step"].clone()),
         )
     };
     assert_eq!(steps(&tracked), json!([12, 9]));
@@ -103,15 +103,18 @@ fn a_retry_and_a_new_run_resume_and_continue_one_curve() {
         FAILS_ONCE,
         &format!("--resume-from {run} --env STEPS=24 --keep-checkpoints 3"),
     );
-    assert_eq!(steps(&succeeded(&platform, &next)), json!([24, 21, 18]));
-    assert_eq!(curve(&platform, &next), Vec::from_iter(12..24));
+    assert_eq!(
+        steps(&wait_for_success(&platform, &next)),
+        json!([24, 21, 18])
+    );
+    assert_eq!(loss_steps(&platform, &next), Vec::from_iter(12..24));
 
     let bare = submit(
         &platform,
         "import os; exit(os.environ['PLATFORM_ATTEMPT'] == '1')",
         "--retries 1",
     );
-    succeeded(&platform, &bare);
+    wait_for_success(&platform, &bare);
     assert!(log(&platform, &bare).contains("no checkpoint: starting over"));
     platform.cli(&["tenants", "create", "other"]).expect(0);
     for (source, tenant, error) in [
@@ -127,8 +130,8 @@ fn a_retry_and_a_new_run_resume_and_continue_one_curve() {
 }
 
 #[test]
-fn a_container_resumes_from_its_working_directory_and_from_its_home() {
-    let Some(platform) = with_engine().map(without_waits) else {
+fn container_restores_checkpoints_in_workdir_and_home() {
+    let Some(platform) = start_with_docker().map(without_delays) else {
         return;
     };
     for file in ["out/state.txt", "~/state.txt"] {
@@ -137,14 +140,14 @@ fn a_container_resumes_from_its_working_directory_and_from_its_home() {
             FAILS_ONCE,
             &format!("--retries 1 --image {IMAGE} --env FILE={file}"),
         );
-        succeeded(&platform, &run);
+        wait_for_success(&platform, &run);
         assert!(log(&platform, &run).contains("starts at 6"));
     }
 }
 
 #[test]
-fn a_checkpoint_counts_once_every_rank_has_added_its_shard() {
-    let platform = without_waits(Platform::start());
+fn checkpoint_requires_shards_from_all_ranks() {
+    let platform = without_delays(Platform::start());
     let _second = SecondNode::join(&platform, "default", "1xA100-80G");
     let script = r#"
 import os, pathlib, time
@@ -169,12 +172,12 @@ with platform.training_run() as run:
         script,
         &format!("--nodes 2 --retries 1 --env DONE={}", done.path().display()),
     );
-    succeeded(&platform, &run);
+    wait_for_success(&platform, &run);
     assert!(log(&platform, &run).contains("(the last checkpoint has 1 of 2 shards)"));
 }
 
 #[test]
-fn a_folder_is_restored_as_it_was_after_the_last_finished_save() {
+fn checkpoint_dir_restores_last_complete_save() {
     let script = r#"
 import os, pathlib, signal, sys, time
 folder = pathlib.Path("ckpt")
@@ -200,7 +203,7 @@ else:
 print("ready")
 time.sleep(1000)
 "#;
-    let platform = without_waits(Platform::start());
+    let platform = without_delays(Platform::start());
     let signals = tempfile::tempdir().unwrap();
     for (case, step) in [
         ("saves-at-the-stop", 2),
@@ -223,7 +226,7 @@ time.sleep(1000)
         });
         std::fs::write(go, "").unwrap();
         preempt_at(&platform, &run, "ready");
-        succeeded(&platform, &run);
+        wait_for_success(&platform, &run);
         let log = log(&platform, &run);
         assert!(
             log.contains(&format!("restored {step}x9000 {step}x9000")),
@@ -233,7 +236,7 @@ time.sleep(1000)
 }
 
 #[test]
-fn a_stalled_run_restarts_from_its_checkpoint_and_the_waste_adds_up() {
+fn stalled_run_resumes_and_waste_report_matches_cost() {
     let platform = Platform::start();
     let script = r#"
 import pathlib, time
@@ -248,7 +251,7 @@ with platform.training_run() as run:
         time.sleep(1000)
 "#;
     let run = submit(&platform, script, "--gpus 3 --stall-timeout 8s");
-    succeeded(&platform, &run);
+    wait_for_success(&platform, &run);
     assert_eq!(platform.run(&run)["attempts"][0]["end_kind"], "stalled");
     assert!(
         platform
@@ -313,9 +316,9 @@ while True:
 
 /// The script is killed while it writes or snapshots. Agent and coordinator are killed while they snapshot, upload or restore.
 #[test]
-fn a_kill_at_any_point_never_yields_a_partial_checkpoint() {
+fn crashes_never_restore_partial_checkpoint() {
     let mut random = Random::seeded("checkpoint faults");
-    let mut platform = without_waits(Platform::start());
+    let mut platform = without_delays(Platform::start());
     let runs = [
         ("sdk", ""),
         ("folder", "--checkpoint-dir ckpt --checkpoint-every 1s"),
@@ -324,7 +327,7 @@ fn a_kill_at_any_point_never_yields_a_partial_checkpoint() {
         let evidence = tempfile::tempdir().unwrap();
         let flags = format!(
             "--retries 100 {flags} --env MODE={mode} --env SEED={} --env EVIDENCE={}",
-            random.draw(),
+            random.next_u64(),
             evidence.path().display()
         );
         (submit(&platform, KILLS_ITSELF, &flags), evidence)
@@ -341,7 +344,7 @@ fn a_kill_at_any_point_never_yields_a_partial_checkpoint() {
             let point = format!("{side} {action}#{}", random.between(1, 3));
             platform.set_environment(&[("PLATFORM_CRASH_AT", &point)]);
             platform.launch();
-            eventually(&point, || platform.ended());
+            eventually(&point, || platform.exit_status());
             platform.kill();
         }
     }
@@ -362,7 +365,7 @@ fn a_kill_at_any_point_never_yields_a_partial_checkpoint() {
             (restores().iter().filter(|step| **step > 0).count() >= 3).then_some(())
         });
         std::fs::write(evidence.path().join("enough"), "").unwrap();
-        succeeded(&platform, &run);
+        wait_for_success(&platform, &run);
         println!("{run} resumed from {:?}", restores());
     }
 }
@@ -388,10 +391,10 @@ with open(folder / "progress.csv", "w") as progress:
 "#;
 
 #[test]
-fn a_folder_with_a_link_and_an_open_log_is_restored() {
-    let platform = without_waits(Platform::start());
+fn restores_folder_with_symlink_and_open_log() {
+    let platform = without_delays(Platform::start());
     for folder in ["logged", "../logged"] {
-        succeeded(
+        wait_for_success(
             &platform,
             &submit(
                 &platform,
@@ -413,11 +416,11 @@ fn a_folder_with_a_link_and_an_open_log_is_restored() {
             .then_some(())
     });
     preempt_at(&platform, &run, "");
-    succeeded(&platform, &run);
+    wait_for_success(&platform, &run);
 }
 
 #[test]
-fn a_run_that_resumes_from_another_keeps_its_own_code() {
+fn resume_from_does_not_overwrite_new_code() {
     let platform = Platform::start();
     let saves = r#"
 import pathlib, engineersofai_platform as platform
@@ -425,13 +428,13 @@ pathlib.Path("state").write_text("saved")
 platform.training_run().log_checkpoint(".", 1)
 "#;
     let first = submit(&platform, saves, "");
-    succeeded(&platform, &first);
+    wait_for_success(&platform, &first);
     let second = submit(
         &platform,
         "print('new code reads', open('state').read())",
         &format!("--resume-from {first}"),
     );
-    let tracked = succeeded(&platform, &second);
+    let tracked = wait_for_success(&platform, &second);
     assert!(log(&platform, &second).contains("new code reads saved"));
     assert!(
         !tracked["artifacts"].to_string().contains("state"),

@@ -12,15 +12,15 @@ import engineersofai_platform
 
 /// Without GPUs, because the machine that this runs on has none to give to the dev run.
 #[test]
-fn a_dev_run_sees_the_same_variables_as_a_run_on_the_platform() {
+fn dev_run_has_same_variables_as_remote_run() {
     let platform = Platform::start();
     let folder = platform.code("work", &[("show.py", SHOW)]);
-    let variables = |more: &[&str]| -> BTreeMap<String, String> {
+    let variables = |extra_args: &[&str]| -> BTreeMap<String, String> {
         let flags = [
             "run", "--tag", "team=nlp", "--name", "same", "--model", "bert", "--env", "MINE=yes",
             "--gpus", "0",
         ];
-        let run = platform.cli_in(&folder, &[&flags, more, &["show.py"]].concat());
+        let run = platform.cli_in(&folder, &[&flags, extra_args, &["show.py"]].concat());
         let line = run
             .expect(0)
             .lines()
@@ -28,24 +28,24 @@ fn a_dev_run_sees_the_same_variables_as_a_run_on_the_platform() {
             .unwrap_or_else(|| panic!("{run:?}"));
         serde_json::from_str(line).unwrap()
     };
-    let there = variables(&[]);
-    let here = variables(&["--dev"]);
+    let remote = variables(&[]);
+    let local = variables(&["--dev"]);
     let sender = "PLATFORM_SENDER".to_owned();
-    let mut names: Vec<&String> = there.keys().filter(|name| **name != sender).collect();
+    let mut names: Vec<&String> = remote.keys().filter(|name| **name != sender).collect();
     // Where to find the server is the laptop's own business, and the binary that of the tests.
-    let own = [
+    let ignored = [
         "PLATFORM_HOME",
         "PLATFORM_URL",
         "PLATFORM_TOKEN",
         "PLATFORM_BINARY",
     ];
-    names.retain(|name| !own.contains(&name.as_str()));
-    let dev: Vec<&String> = here
+    names.retain(|name| !ignored.contains(&name.as_str()));
+    let dev: Vec<&String> = local
         .keys()
-        .filter(|name| !own.contains(&name.as_str()))
+        .filter(|name| !ignored.contains(&name.as_str()))
         .collect();
     assert_eq!(dev, names);
-    assert!(!here.contains_key(&sender) && there[&sender] == "agent");
+    assert!(!local.contains_key(&sender) && remote[&sender] == "agent");
     for name in [
         "PLATFORM_RUN_NAME",
         "PLATFORM_TAGS",
@@ -54,14 +54,14 @@ fn a_dev_run_sees_the_same_variables_as_a_run_on_the_platform() {
         "MINE",
         "PYTHONUNBUFFERED",
     ] {
-        assert_eq!(here[name], there[name], "{name}");
+        assert_eq!(local[name], remote[name], "{name}");
     }
-    assert!(here["PLATFORM_RUN_ID"].starts_with("dev-"), "{here:?}");
-    assert_eq!(there["PLATFORM_RUN_ID"], "run-1");
+    assert!(local["PLATFORM_RUN_ID"].starts_with("dev-"), "{local:?}");
+    assert_eq!(remote["PLATFORM_RUN_ID"], "run-1");
 }
 
 #[test]
-fn a_cap_that_was_asked_for_is_told_to_a_dev_run_also_where_no_gpu_is() {
+fn dev_run_receives_memory_cap_without_gpu() {
     let platform = Platform::prepare(Options::default());
     let folder = platform.code("work", &[("show.py", SHOW)]);
     let cap = |flags: &[&str]| {
@@ -71,13 +71,13 @@ fn a_cap_that_was_asked_for_is_told_to_a_dev_run_also_where_no_gpu_is() {
         let variables: BTreeMap<String, String> = serde_json::from_str(line.unwrap()).unwrap();
         variables.get("PLATFORM_GPU_MEMORY_MIB").cloned()
     };
-    let asked = cap(&["--gpus", "1", "--gpu-memory", "2G"]);
-    assert_eq!(asked.as_deref(), Some("2048"));
+    let requested = cap(&["--gpus", "1", "--gpu-memory", "2G"]);
+    assert_eq!(requested.as_deref(), Some("2048"));
     assert_eq!(cap(&["--gpus", "1"]), None);
 }
 
 #[test]
-fn a_dev_run_needs_no_platform_at_all_and_passes_the_exit_code_on() {
+fn dev_run_works_offline_and_propagates_exit_code() {
     let platform = Platform::prepare(Options::default());
     let script = r#"
 import engineersofai_platform as platform

@@ -1,7 +1,7 @@
 //! What is refused, where, with which exit code, and whether the message says the value, what is
 //! allowed and what to do next.
 
-use platform_e2e::{Finished, Platform};
+use platform_e2e::{CommandOutput, Platform};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -9,19 +9,19 @@ use std::path::Path;
 
 /// Exit code, and every word that the message must hold.
 #[track_caller]
-pub fn refused(finished: &Finished, code: i32, words: &[&str]) {
+pub fn assert_rejected(finished: &CommandOutput, code: i32, expected: &[&str]) {
     assert_eq!(finished.code, code, "{finished:?}");
-    for word in words {
+    for fragment in expected {
         assert!(
-            finished.stderr.contains(word),
-            "{word:?} is not in: {}",
+            finished.stderr.contains(fragment),
+            "{fragment:?} is not in: {}",
             finished.stderr
         );
     }
 }
 
 #[test]
-fn a_run_without_its_cost_tags_is_refused_on_the_server_with_the_flag_to_add() {
+fn missing_cost_tags_are_rejected_with_hint() {
     let platform = Platform::start();
     let folder = platform.code("work", &[("train.py", "print(1)\n")]);
     let run = |arguments: &[&str]| {
@@ -52,7 +52,7 @@ fn a_run_without_its_cost_tags_is_refused_on_the_server_with_the_flag_to_add() {
             "project",
         ])
         .expect(0);
-    refused(
+    assert_rejected(
         &run(&[]),
         5,
         &[
@@ -61,7 +61,7 @@ fn a_run_without_its_cost_tags_is_refused_on_the_server_with_the_flag_to_add() {
             "--tag project=VALUE --tag team=nlp",
         ],
     );
-    refused(
+    assert_rejected(
         &run(&["--tag", "team=sales", "--tag", "project=x"]),
         5,
         &["team=sales", "nlp|vision", "--tag team=nlp"],
@@ -71,7 +71,7 @@ fn a_run_without_its_cost_tags_is_refused_on_the_server_with_the_flag_to_add() {
     // No client can pass it by: the wire itself is refused, and nothing is recorded.
     let reply = platform
         .http()
-        .change(
+        .send_json(
             "POST",
             "/v1/runs",
             "bypass",
@@ -116,7 +116,7 @@ fn quotas_and_caps_are_checked_at_admission_and_at_placement() {
     platform
         .cli(&["quotas", "set", "default", "--gpus", "2", "--limit", "2"])
         .expect(0);
-    refused(
+    assert_rejected(
         &run(&["--gpus", "3"]),
         5,
         &["3 GPUs", "limit of 2", "platform quotas set default"],
@@ -144,7 +144,7 @@ fn quotas_and_caps_are_checked_at_admission_and_at_placement() {
     platform
         .cli(&["policy", "set", "--gpu-memory-cap", "bert*=20G"])
         .expect(0);
-    refused(
+    assert_rejected(
         &run(&["--model", "bert-large", "--gpu-memory", "40G"]),
         5,
         &["bert-large", "20480 MiB", "--gpu-memory 20480M"],
@@ -166,68 +166,68 @@ fn quotas_and_caps_are_checked_at_admission_and_at_placement() {
 }
 
 #[test]
-fn what_is_not_there_or_malformed_is_named_with_what_is() {
+fn invalid_input_errors_name_value_and_alternatives() {
     let platform = Platform::with_devices(&["2xA100-80G", "2xT4-16G"]);
     let run = |arguments: &[&str]| {
         platform.cli(&[&["run", "--tag", "team=nlp"], arguments, &["--", "true"]].concat())
     };
-    refused(
+    assert_rejected(
         &run(&["--pool", "gold"]),
         4,
         &["\"gold\"", "default", "platform pools list"],
     );
-    refused(
+    assert_rejected(
         &run(&["--gpu-model", "H900"]),
         5,
         &["H900", "A100-80G, T4-16G", "platform nodes list"],
     );
-    refused(
+    assert_rejected(
         &run(&["--gpu-memory", "20"]),
         2,
         &["20", "512M, 20G", "20G"],
     );
-    refused(&run(&["--gpu-memory", "20X"]), 2, &["20X"]);
-    refused(
+    assert_rejected(&run(&["--gpu-memory", "20X"]), 2, &["20X"]);
+    assert_rejected(
         &platform.cli(&["policy", "set", "--dry-run", "--on-fault", "too-hott=avoid"]),
         2,
         &["\"too-hott\" names no fault", "too-hot,"],
     );
-    refused(&run(&["--time-limit", "5"]), 2, &["5", "30s, 90m, 2h"]);
-    refused(
+    assert_rejected(&run(&["--time-limit", "5"]), 2, &["5", "30s, 90m, 2h"]);
+    assert_rejected(
         &run(&["--gpu-fraction", "1.5"]),
         2,
         &["1.5", "0.01 to 0.99", "--gpus"],
     );
-    refused(&run(&["--cpus", "-1"]), 2, &["-1"]);
-    refused(
+    assert_rejected(&run(&["--cpus", "-1"]), 2, &["-1"]);
+    assert_rejected(
         &run(&["--gpus", "1", "--gpu-fraction", "0.5"]),
         2,
         &["--gpu-fraction"],
     );
-    refused(&run(&["--tag", "Team=x"]), 2, &["Team"]);
-    refused(
+    assert_rejected(&run(&["--tag", "Team=x"]), 2, &["Team"]);
+    assert_rejected(
         &run(&["--env", "PLATFORM_RUN_ID=run-1"]),
         2,
         &["PLATFORM_RUN_ID"],
     );
-    refused(
+    assert_rejected(
         &platform.cli(&["run", "--gpsu", "1", "--", "true"]),
         2,
         &["--gpsu", "--gpus"],
     );
-    refused(&platform.cli(&["frobnicate"]), 2, &["frobnicate"]);
-    refused(
+    assert_rejected(&platform.cli(&["frobnicate"]), 2, &["frobnicate"]);
+    assert_rejected(
         &platform.cli(&["runs", "show", "run-99"]),
         4,
         &["run-99", "platform runs list"],
     );
-    refused(&platform.cli(&["runs", "show", "walk-1"]), 2, &["walk-1"]);
-    refused(
+    assert_rejected(&platform.cli(&["runs", "show", "walk-1"]), 2, &["walk-1"]);
+    assert_rejected(
         &platform.cli(&["nodes", "show", "nowhere"]),
         4,
         &["nowhere"],
     );
-    refused(
+    assert_rejected(
         &platform.cli(&["models", "show", "nothing"]),
         4,
         &["nothing"],
@@ -235,7 +235,7 @@ fn what_is_not_there_or_malformed_is_named_with_what_is() {
     // The spec itself refuses a field it does not know: a misspelt override is never ignored.
     let reply = platform
         .http()
-        .change(
+        .send_json(
             "POST",
             "/v1/runs",
             "k",
@@ -278,21 +278,21 @@ fn what_is_not_there_or_malformed_is_named_with_what_is() {
 }
 
 #[test]
-fn what_no_node_could_ever_hold_is_refused_with_the_largest_that_would_fit() {
+fn oversized_run_is_rejected_with_maximum_that_fits() {
     let platform = Platform::with_devices(&["2xA100-80G", "2xT4-16G"]);
     let run = |arguments: &[&str]| {
         platform.cli(&[&["run", "--tag", "team=nlp"], arguments, &["--", "true"]].concat())
     };
-    refused(&run(&["--gpus", "9"]), 5, &["9", "4"]);
-    refused(
+    assert_rejected(&run(&["--gpus", "9"]), 5, &["9", "4"]);
+    assert_rejected(
         &run(&["--gpus", "3", "--gpu-model", "A100-80G"]),
         5,
         &["3", "2"],
     );
-    refused(&run(&["--gpu-memory", "500G"]), 5, &["512000", "81920"]);
-    refused(&run(&["--memory", "900T"]), 5, &["MiB"]);
-    refused(&run(&["--cpus", "100000"]), 5, &["100000"]);
-    refused(&run(&["--nodes", "2"]), 5, &["2 nodes", "--nodes 1"]);
+    assert_rejected(&run(&["--gpu-memory", "500G"]), 5, &["512000", "81920"]);
+    assert_rejected(&run(&["--memory", "900T"]), 5, &["MiB"]);
+    assert_rejected(&run(&["--cpus", "100000"]), 5, &["100000"]);
+    assert_rejected(&run(&["--nodes", "2"]), 5, &["2 nodes", "--nodes 1"]);
     assert_eq!(
         platform.http().get("/v1/runs")["runs"],
         json!([]),
@@ -301,7 +301,7 @@ fn what_no_node_could_ever_hold_is_refused_with_the_largest_that_would_fit() {
 }
 
 #[test]
-fn the_folder_is_checked_before_anything_is_sent() {
+fn project_folder_is_validated_before_upload() {
     let platform = Platform::start();
     let folder = platform.code(
         "work",
@@ -314,7 +314,7 @@ fn the_folder_is_checked_before_anything_is_sent() {
     let run = |folder: &Path, arguments: &[&str]| {
         platform.cli_in(folder, &[&["run", "--tag", "team=nlp"], arguments].concat())
     };
-    refused(
+    assert_rejected(
         &run(&folder, &["--max-upload", "1M", "train.py"]),
         1,
         &["data/", "5", "1", ".platformignore", "--max-upload"],
@@ -322,23 +322,23 @@ fn the_folder_is_checked_before_anything_is_sent() {
     std::fs::write(folder.join(".platformignore"), "data/\n").unwrap();
     run(&folder, &["--max-upload", "1M", "train.py"]).expect(0);
 
-    refused(
+    assert_rejected(
         &run(&folder, &["trian.py"]),
         2,
         &["trian.py", "did you mean train.py?"],
     );
-    refused(
+    assert_rejected(
         &run(&folder, &["../other.py"]),
         2,
         &["../other.py", "outside the folder"],
     );
-    refused(
+    assert_rejected(
         &run(&folder, &["--requirements", "../r.txt", "train.py"]),
         2,
         &["../r.txt"],
     );
     std::os::unix::fs::symlink("/etc/passwd", folder.join("leak")).unwrap();
-    refused(
+    assert_rejected(
         &run(&folder, &["train.py"]),
         1,
         &["leak -> /etc/passwd", "leave the folder"],
@@ -346,7 +346,7 @@ fn the_folder_is_checked_before_anything_is_sent() {
     std::fs::remove_file(folder.join("leak")).unwrap();
 
     std::fs::write(folder.join("requirements.txt"), b"PK\x03\x04\0\xff").unwrap();
-    refused(
+    assert_rejected(
         &run(&folder, &["train.py"]),
         2,
         &["requirements.txt: line 1 has zero bytes", "UTF-8"],
@@ -357,7 +357,7 @@ fn the_folder_is_checked_before_anything_is_sent() {
     let spec = json!({"name": "x", "command": ["true"], "working_folder": "../..", "tags": {"team": "nlp"}});
     let reply = platform
         .http()
-        .change("POST", "/v1/runs", "out", &json!({ "spec": spec }))
+        .send_json("POST", "/v1/runs", "out", &json!({ "spec": spec }))
         .unwrap();
     assert_eq!(reply.status, 400, "{}", reply.text());
 }
@@ -367,18 +367,19 @@ fn empty_index() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
-        for mut asked in listener.incoming().flatten() {
-            let lines = BufReader::new(&asked).lines().map_while(Result::ok);
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             lines.take_while(|line| !line.is_empty()).for_each(drop);
-            let answer = "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
-            let _ = asked.write_all(answer.as_bytes());
+            let response =
+                "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+            let _ = stream.write_all(response.as_bytes());
         }
     });
     format!("http://{address}/simple")
 }
 
 #[test]
-fn a_package_that_the_policy_binds_to_an_index_is_installed_from_no_other() {
+fn package_pinned_to_index_has_no_fallback() {
     let platform = Platform::start();
     let index = empty_index();
     // Any index of the world has this one.
@@ -389,12 +390,12 @@ fn a_package_that_the_policy_binds_to_an_index_is_installed_from_no_other() {
     let folder = platform.code("work", &files);
     let run = platform.cli_in(&folder, &["run", "--tag", "team=nlp", "train.py"]);
     assert_ne!(run.code, 0, "{run:?}");
-    let words = format!("six comes from {index} alone, by the platform's policy");
-    assert!(run.stderr.contains(&words), "{run:?}");
+    let expected = format!("six comes from {index} alone, by the platform's policy");
+    assert!(run.stderr.contains(&expected), "{run:?}");
 }
 
 #[test]
-fn an_image_for_all_is_tried_also_on_what_runs_tell_the_loader() {
+fn policy_test_of_default_image_checks_loader_variables() {
     let platform = Platform::start();
     let loads = json!({"LD_PRELOAD": "libm.so.6"});
     platform.submit(
@@ -408,7 +409,7 @@ fn an_image_for_all_is_tried_also_on_what_runs_tell_the_loader() {
 }
 
 #[test]
-fn runs_of_a_model_hold_no_more_memory_than_its_sum_and_the_next_waits_and_says_so() {
+fn total_model_memory_cap_queues_runs_with_explanation() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     platform
         .cli(&["policy", "set", "--gpu-memory-cap-sum", "bert*=30G"])
@@ -438,7 +439,7 @@ fn runs_of_a_model_hold_no_more_memory_than_its_sum_and_the_next_waits_and_says_
         summary.contains("models bert* hold 20480 of the 30720 MiB"),
         "{summary}"
     );
-    refused(
+    assert_rejected(
         &platform.cli(&[
             "run",
             "--model",

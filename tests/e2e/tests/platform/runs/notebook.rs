@@ -13,7 +13,7 @@ const NOTEBOOK: &str = r##"{
 }"##;
 
 #[test]
-fn a_notebook_runs_as_it_is_and_the_executed_one_is_kept() {
+fn notebook_runs_unmodified_and_is_stored_as_artifact() {
     let platform = Platform::start();
     let folder = platform.code("notebook", &[("explore.ipynb", NOTEBOOK)]);
     let run = platform.cli_in(&folder, &["run", "--tag", "team=nlp", "explore.ipynb"]);

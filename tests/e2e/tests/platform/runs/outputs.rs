@@ -1,7 +1,7 @@
 //! The files that a script writes become artifacts, or the summary says what became of them.
 
-use super::checkpoints::{submit, succeeded};
-use crate::access::secrets::set_by_pipe;
+use super::checkpoints::{submit, wait_for_success};
+use crate::access::secrets::set_secret_from_stdin;
 use platform_e2e::Platform;
 use serde_json::Value;
 
@@ -27,9 +27,9 @@ exit 3
 "#;
 
 #[test]
-fn every_written_file_is_kept_or_named() {
+fn every_output_is_stored_or_reported() {
     let mut platform = Platform::start();
-    set_by_pipe(&platform, "HF_TOKEN");
+    set_secret_from_stdin(&platform, "HF_TOKEN");
     platform
         .cli(&["policy", "set", "--outputs-limit", "1M"])
         .expect(0);
@@ -107,7 +107,7 @@ fn every_written_file_is_kept_or_named() {
 }
 
 #[test]
-fn an_output_replaces_neither_a_logged_artifact_nor_an_earlier_output() {
+fn outputs_never_overwrite_existing_artifacts() {
     let platform = Platform::start();
     platform
         .cli(&["policy", "set", "--retry-wait", "1ms"])
@@ -123,7 +123,7 @@ with platform.training_run() as run:
     pathlib.Path("model.txt").write_text("last")
 "#;
     let run = submit(&platform, script, "--retries 1");
-    succeeded(&platform, &run);
+    wait_for_success(&platform, &run);
     let shown = platform.cli(&["runs", "show", &run]);
     assert!(
         shown.expect(0).contains("changed after logging: model.txt"),

@@ -1,6 +1,6 @@
 //! A run records where its code came from, and can be repeated after that code has changed.
 
-use super::checkpoints::{log, submit, succeeded};
+use super::checkpoints::{log, submit, wait_for_success};
 use platform_e2e::{Platform, finish};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -9,14 +9,14 @@ const SCRIPT: &str =
     "import os, sys; print('first', os.environ['A'], os.environ['B'], *sys.argv[1:])";
 
 #[test]
-fn a_rerun_has_the_code_and_the_flags_of_the_original() {
+fn rerun_reuses_original_code_and_flags() {
     let platform = Platform::start();
     let folder = platform.code("project", &[("train.py", SCRIPT)]);
-    let git = |words: &str| {
+    let git = |args: &str| {
         finish(
             Command::new("git")
                 .current_dir(&folder)
-                .args(words.split(' ')),
+                .args(args.split(' ')),
         )
         .expect(0)
         .trim()
@@ -33,12 +33,15 @@ fn a_rerun_has_the_code_and_the_flags_of_the_original() {
         "--gpus 2 --retries 2 --priority low --env A=1 --env B=2",
     );
     let revision = json!({"commit": git("rev-parse HEAD"), "branch": "trunk", "remote": "https://git.example/project.git", "dirty": true});
-    assert_eq!(succeeded(&platform, &run)["provenance"]["git"], revision);
+    assert_eq!(
+        wait_for_success(&platform, &run)["provenance"]["git"],
+        revision
+    );
 
     // The SDK reads the revision by its own code on a laptop.
     let sdk = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sdk/python");
-    let reads = "import json; from engineersofai_platform._tracking import provenance; print(json.dumps(provenance.collect()['git']))";
-    std::fs::write(folder.join("train.py"), reads).unwrap();
+    let script = "import json; from engineersofai_platform._tracking import provenance; print(json.dumps(provenance.collect()['git']))";
+    std::fs::write(folder.join("train.py"), script).unwrap();
     let by_sdk: Value = finish(
         Command::new("python3")
             .current_dir(&folder)
@@ -86,11 +89,11 @@ fn a_rerun_has_the_code_and_the_flags_of_the_original() {
 }
 
 #[test]
-fn a_rerun_of_one_run_of_a_sweep_has_its_parameters() {
+fn rerun_of_sweep_element_keeps_parameters() {
     let platform = Platform::start();
     let script = "import os; print(*(os.environ['PLATFORM_' + name] for name in ('SWEEP', 'ARRAY_INDEX', 'ARRAY_SIZE')))";
     submit(&platform, script, "--sweep lr=0.1,0.2");
-    succeeded(&platform, "run-2");
+    wait_for_success(&platform, "run-2");
     assert_eq!(
         platform.cli(&["rerun", "run-2", "--quiet"]).expect(0),
         log(&platform, "run-2")

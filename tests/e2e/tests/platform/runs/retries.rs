@@ -1,7 +1,7 @@
 //! Time in the life of a run: the wait before it is tried again, the deadline for its start, and the
 //! warning before its time limit, with real processes.
 
-use super::guardrails::refused;
+use super::guardrails::assert_rejected;
 use platform_e2e::Platform;
 use platform_e2e::wait::eventually;
 use serde_json::json;
@@ -19,7 +19,7 @@ while True:
 ";
 
 #[test]
-fn a_failed_run_is_held_says_why_and_is_tried_again_after_its_wait() {
+fn failed_run_is_held_then_retried_after_backoff() {
     let platform = Platform::start();
     platform
         .cli(&["policy", "set", "--retry-wait", "4s"])
@@ -51,17 +51,17 @@ fn a_failed_run_is_held_says_why_and_is_tried_again_after_its_wait() {
     assert_eq!(attempts.len(), 2);
     assert_eq!(attempts[0]["end"], "exited with 7");
     assert_eq!(attempts[0]["end_kind"], "exited");
-    let (failed, again) = (
+    let (failed, retried) = (
         attempts[0]["ended_us"].as_u64().expect("a time"),
         attempts[1]["placed_us"].as_u64().expect("a time"),
     );
-    assert!(again - failed >= 4_000_000, "{ended:#}");
+    assert!(retried - failed >= 4_000_000, "{ended:#}");
     let shown = platform.cli(&["runs", "show", &run]);
     assert!(shown.expect(0).contains("attempt 1  ended: exited with 7"));
 }
 
 #[test]
-fn a_run_that_does_not_start_in_time_is_given_up_while_what_holds_the_device_goes_on() {
+fn start_deadline_cancels_only_the_queued_run() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     let holder = platform.submit(
         "holder",
@@ -88,7 +88,7 @@ fn a_run_that_does_not_start_in_time_is_given_up_while_what_holds_the_device_goe
 }
 
 #[test]
-fn a_run_that_asked_for_it_is_warned_once_before_its_time_limit_and_saves() {
+fn run_receives_warning_signal_before_time_limit() {
     let platform = Platform::start();
     let folder = platform.code("warned", &[("train.py", SAVES_WHEN_WARNED)]);
     let run = platform.cli_in(
@@ -110,7 +110,7 @@ fn a_run_that_asked_for_it_is_warned_once_before_its_time_limit_and_saves() {
         run.stdout,
         run.stderr
     );
-    refused(
+    assert_rejected(
         &platform.cli_in(
             &folder,
             &[
@@ -125,7 +125,7 @@ fn a_run_that_asked_for_it_is_warned_once_before_its_time_limit_and_saves() {
         2,
         &["no time limit", "--time-limit"],
     );
-    refused(
+    assert_rejected(
         &platform.cli_in(
             &folder,
             &[

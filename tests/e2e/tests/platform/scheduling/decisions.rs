@@ -8,14 +8,14 @@ fn decisions(platform: &Platform, run: &str) -> Vec<Value> {
     list["decisions"].as_array().cloned().unwrap_or_default()
 }
 
-fn of<'a>(decisions: &'a [Value], verdict: &str, run: &str) -> Option<&'a Value> {
+fn find_decision<'a>(decisions: &'a [Value], verdict: &str, run: &str) -> Option<&'a Value> {
     decisions
         .iter()
-        .find(|made| made["verdict"] == verdict && made["run"] == run)
+        .find(|recorded| recorded["verdict"] == verdict && recorded["run"] == run)
 }
 
 #[test]
-fn who_waited_who_was_stopped_and_who_was_granted_is_kept_and_comes_out_alike_again() {
+fn decisions_are_recorded_and_replay_identically() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     for tenant in ["nlp", "guests"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -41,25 +41,28 @@ fn who_waited_who_was_stopped_and_who_was_granted_is_kept_and_comes_out_alike_ag
     let owner = platform.submit("owner", &run("owner", "nlp", 1));
     platform.wait_for(&owner, &["running"]);
 
-    let made = eventually("every decision is in the books", || {
-        let made = decisions(&platform, &owner);
-        of(&made, "granted", &owner).is_some().then_some(made)
+    let recorded = eventually("every decision is in the books", || {
+        let recorded = decisions(&platform, &owner);
+        find_decision(&recorded, "granted", &owner)
+            .is_some()
+            .then_some(recorded)
     });
-    let waits = of(&made, "waits", &owner).expect("it waited");
+    let waits = find_decision(&recorded, "waits", &owner).expect("it waited");
     assert!(waits["summary"].is_string(), "{waits:#}");
-    let stopped = of(&made, "preempted", &borrower).expect("it displaced the borrower");
+    let stopped =
+        find_decision(&recorded, "preempted", &borrower).expect("it displaced the borrower");
     assert_eq!(stopped["claimant"], owner.as_str());
     let lost_us = stopped["lost_gpu_us"].as_u64().expect("what it lost");
     assert!(lost_us >= 2 * 3_000_000, "{stopped:#}");
-    let granted = of(&made, "granted", &owner).expect("it was granted");
+    let granted = find_decision(&recorded, "granted", &owner).expect("it was granted");
     assert_eq!(
         granted["members"][0]["devices"].as_array().map(Vec::len),
         Some(1)
     );
 
     // Each comes out alike again, also after the log was read anew.
-    for made in [waits, stopped, granted] {
-        let id = made["id"].to_string();
+    for recorded in [waits, stopped, granted] {
+        let id = recorded["id"].to_string();
         let replay = platform.cli(&["decisions", "replay", &id, "--json"]).json();
         assert_eq!(replay["same"], true, "{replay:#}");
     }
@@ -69,29 +72,29 @@ fn who_waited_who_was_stopped_and_who_was_granted_is_kept_and_comes_out_alike_ag
 
     // A refused submit is kept too, once, and refused again.
     for key in ["a", "b"] {
-        let refused = platform
+        let rejected = platform
             .http()
-            .change(
+            .send_json(
                 "POST",
                 "/v1/runs",
                 key,
                 &json!({"spec": run("huge", "nlp", 64)}),
             )
             .expect("an answer");
-        assert!(refused.status >= 400, "{}", refused.text());
+        assert!(rejected.status >= 400, "{}", rejected.text());
     }
-    let refusals = || -> Vec<Value> {
+    let rejections = || -> Vec<Value> {
         let list = platform.cli(&["decisions", "list", "--json"]).json();
         let list = list["decisions"].as_array().cloned().unwrap_or_default();
         list.into_iter()
-            .filter(|made| made["verdict"] == "refused")
+            .filter(|recorded| recorded["verdict"] == "refused")
             .collect()
     };
-    let refused = eventually("the refusal is in the books", || {
-        Some(refusals()).filter(|refused| !refused.is_empty())
+    let rejected = eventually("the refusal is in the books", || {
+        Some(rejections()).filter(|rejected| !rejected.is_empty())
     });
-    assert_eq!(refused.len(), 1, "{refused:#?}");
-    let id = refused[0]["id"].to_string();
+    assert_eq!(rejected.len(), 1, "{rejected:#?}");
+    let id = rejected[0]["id"].to_string();
     let replay = platform.cli(&["decisions", "replay", &id, "--json"]).json();
     assert_eq!(replay["same"], true, "{replay:#}");
 

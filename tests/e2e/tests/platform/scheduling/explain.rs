@@ -5,24 +5,24 @@ use platform_e2e::{Cluster, Platform, eventually};
 use serde_json::{Value, json};
 
 /// A run that sleeps until it is stopped.
-fn sleeper(name: &str, more: &Value) -> Value {
+fn sleeper(name: &str, overrides: &Value) -> Value {
     let mut spec = json!({
         "name": name,
         "command": ["sleep", "1000"],
         "tags": {"team": "nlp"},
     });
-    for (key, value) in more.as_object().into_iter().flatten() {
+    for (key, value) in overrides.as_object().into_iter().flatten() {
         spec[key] = value.clone();
     }
     spec
 }
 
-fn explained(platform: &Platform, run: &str) -> Value {
+fn explain(platform: &Platform, run: &str) -> Value {
     platform.cli(&["runs", "explain", run, "--json"]).json()
 }
 
-fn flags(outlook: &Value) -> Vec<&str> {
-    outlook["changes"]
+fn flags(estimate: &Value) -> Vec<&str> {
+    estimate["changes"]
         .as_array()
         .into_iter()
         .flatten()
@@ -31,7 +31,7 @@ fn flags(outlook: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_wait_names_its_holders_its_position_and_a_change_that_does_start_it() {
+fn explain_shows_blockers_position_and_working_suggestions() {
     let platform = Platform::with_devices(&["4xA100-80G", "2xT4-16G"]);
     let holder = platform.submit(
         "holder",
@@ -41,16 +41,16 @@ fn a_wait_names_its_holders_its_position_and_a_change_that_does_start_it() {
         ),
     );
     let holder_view = platform.wait_for(&holder, &["running"]);
-    let asked = json!({"gpus": 2, "gpu_model": "A100-80G"});
-    let waits = platform.submit("waits", &sleeper("waits", &asked));
-    let behind = platform.submit("behind", &sleeper("behind", &asked));
+    let resources = json!({"gpus": 2, "gpu_model": "A100-80G"});
+    let queued = platform.submit("waits", &sleeper("waits", &resources));
+    let behind = platform.submit("behind", &sleeper("behind", &resources));
 
-    let told = explained(&platform, &waits);
-    assert_eq!(told["tier"], "waiting-for-capacity", "{told:#}");
-    let outlook = &told["outlook"];
+    let output = explain(&platform, &queued);
+    assert_eq!(output["tier"], "waiting-for-capacity", "{output:#}");
+    let estimate = &output["outlook"];
     let started_us = holder_view["started_us"].as_u64().unwrap_or_default();
     assert_eq!(
-        outlook["holders"],
+        estimate["holders"],
         json!([{
             "run": holder,
             "tenant": "default",
@@ -60,22 +60,22 @@ fn a_wait_names_its_holders_its_position_and_a_change_that_does_start_it() {
         }])
     );
     assert_eq!(
-        outlook["start"]["latest_us"],
+        estimate["start"]["latest_us"],
         started_us + 3_600_000_000,
         "the time limit is all that is known"
     );
     assert_eq!(
-        outlook["position"],
+        estimate["position"],
         json!({"ahead": 0, "waiting": 2, "turn": 1, "turns": 1})
     );
     assert_eq!(
-        explained(&platform, &behind)["outlook"]["position"]["ahead"],
+        explain(&platform, &behind)["outlook"]["position"]["ahead"],
         1
     );
-    assert_eq!(flags(outlook), ["--gpu-model T4-16G", "--gpus 1"]);
+    assert_eq!(flags(estimate), ["--gpu-model T4-16G", "--gpus 1"]);
 
-    let told = platform.cli(&["runs", "explain", &waits]);
-    let text = told.expect(0);
+    let output = platform.cli(&["runs", "explain", &queued]);
+    let text = output.expect(0);
     assert!(
         text.contains(&format!("{holder} of default holds 3 GPUs until ")),
         "{text}"
@@ -96,7 +96,7 @@ fn a_wait_names_its_holders_its_position_and_a_change_that_does_start_it() {
 }
 
 #[test]
-fn a_dry_run_says_the_same_before_anything_is_submitted() {
+fn dry_run_explains_wait_without_submitting() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     let holder = platform.submit("holder", &sleeper("holder", &json!({"gpus": 1})));
     platform.wait_for(&holder, &["running"]);
@@ -115,18 +115,22 @@ fn a_dry_run_says_the_same_before_anything_is_submitted() {
             ])
             .json()
     };
-    let told = dry("2");
-    assert_eq!(told["starts_now"], false, "{told:#}");
-    let outlook = &told["outlook"];
-    assert_eq!(outlook["holders"][0]["run"], holder);
-    assert_eq!(outlook["holders"][0].get("until_us"), None, "no time limit");
+    let output = dry("2");
+    assert_eq!(output["starts_now"], false, "{output:#}");
+    let estimate = &output["outlook"];
+    assert_eq!(estimate["holders"][0]["run"], holder);
     assert_eq!(
-        outlook.get("start"),
+        estimate["holders"][0].get("until_us"),
+        None,
+        "no time limit"
+    );
+    assert_eq!(
+        estimate.get("start"),
         None,
         "nothing is known, nothing is made up"
     );
-    assert_eq!(flags(outlook), ["--gpus 1"], "{outlook:#}");
-    assert_eq!(outlook["position"]["ahead"], 0);
+    assert_eq!(flags(estimate), ["--gpus 1"], "{estimate:#}");
+    assert_eq!(estimate["position"]["ahead"], 0);
     let starts = dry("1");
     assert_eq!(starts["starts_now"], true);
     assert_eq!(starts.get("outlook"), None);
@@ -135,7 +139,7 @@ fn a_dry_run_says_the_same_before_anything_is_submitted() {
 }
 
 #[test]
-fn a_dry_run_agrees_with_the_submit_while_gpus_are_reserved() {
+fn dry_run_matches_submit_during_reservation() {
     let platform = Platform::with_devices(&["4xA100-80G"]);
     platform
         .cli(&["policy", "set", "--reservation-after", "1s"])
@@ -167,10 +171,7 @@ fn a_dry_run_agrees_with_the_submit_while_gpus_are_reserved() {
         "{plan:#}"
     );
     let small = platform.submit("small", &sleeper("small", &json!({"gpus": 1})));
-    assert_eq!(
-        explained(&platform, &small)["summary"],
-        plan["waits_because"]
-    );
+    assert_eq!(explain(&platform, &small)["summary"], plan["waits_because"]);
 
     // It ends before the reservation starts, so the runs ahead do not delay it.
     assert_eq!(dry(&["--time-limit", "5m"])["starts_now"], true);
@@ -180,7 +181,7 @@ fn a_dry_run_agrees_with_the_submit_while_gpus_are_reserved() {
 }
 
 #[test]
-fn who_is_to_give_way_and_when_is_told_to_the_owner_who_waits() {
+fn explain_shows_planned_preemption() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     for tenant in ["nlp", "guests"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -200,17 +201,17 @@ fn who_is_to_give_way_and_when_is_told_to_the_owner_who_waits() {
         "owner",
         &sleeper("owner", &json!({"gpus": 1, "tenant": "nlp"})),
     );
-    let outlook = explained(&platform, &owner)["outlook"].clone();
+    let estimate = explain(&platform, &owner)["outlook"].clone();
     let at_us = placed_us.as_u64().unwrap_or_default() + 3_600_000_000;
     assert_eq!(
-        outlook["gives_way"],
+        estimate["gives_way"],
         json!({"runs": [guest], "at_us": at_us}),
-        "{outlook:#}"
+        "{estimate:#}"
     );
 }
 
 #[test]
-fn runs_that_come_before_the_first_node_say_how_to_add_one_and_which_never_fit() {
+fn explains_runs_submitted_before_first_node() {
     let mut cluster = Cluster::start(1);
     let submit = |flags: &[&str]| {
         let command = [&["run", "--tag", "team=nlp", "--detach"], flags].concat();
@@ -223,9 +224,9 @@ fn runs_that_come_before_the_first_node_say_how_to_add_one_and_which_never_fit()
         "run", "--tag", "team=nlp", "--pool", "defualt", "--", "true",
     ]);
     assert!(mistyped.stderr.contains("does not exist"), "{mistyped:?}");
-    for told in [&["runs", "list"][..], &["runs", "explain", &small]] {
-        let told = cluster.cli(told);
-        let text = told.expect(0);
+    for args in [&["runs", "list"][..], &["runs", "explain", &small]] {
+        let args = cluster.cli(args);
+        let text = args.expect(0);
         assert!(text.contains("no node has joined yet"), "{text}");
         assert!(
             text.contains("platform cluster token --role agent"),
@@ -235,9 +236,9 @@ fn runs_that_come_before_the_first_node_say_how_to_add_one_and_which_never_fit()
 
     cluster.join_node("node-1", "2xA100-80G");
     assert_eq!(cluster.cli(&["runs", "wait", &small]).code, 3);
-    for told in [&["runs", "show", &large][..], &["runs", "explain", &large]] {
-        let told = cluster.cli(told);
-        let text = told.expect(0);
+    for args in [&["runs", "show", &large][..], &["runs", "explain", &large]] {
+        let args = cluster.cli(args);
+        let text = args.expect(0);
         assert!(text.contains("no node here could ever hold it"), "{text}");
         assert!(text.contains("up to --gpus 2"), "{text}");
     }

@@ -4,7 +4,7 @@ use platform_e2e::{Platform, eventually};
 use serde_json::json;
 
 #[test]
-fn who_held_the_device_of_late_goes_second_and_is_told_why() {
+fn tenant_with_recent_usage_is_scheduled_second() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     for tenant in ["ads", "nlp"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -35,12 +35,12 @@ fn who_held_the_device_of_late_goes_second_and_is_told_why() {
     let explained = platform.cli(&["runs", "explain", &first, "--json"]).json();
     let position = &explained["outlook"]["position"];
     assert_eq!(position["turn"], 2, "{explained:#}");
-    let why = position["why"].as_str().unwrap_or_default();
+    let reason = position["why"].as_str().unwrap_or_default();
     assert!(
-        why.starts_with(
+        reason.starts_with(
             "nlp goes first: nlp holds 0 and held 0 of late, and ads holds 1 and held "
         ),
-        "{why}"
+        "{reason}"
     );
     assert!(
         platform

@@ -18,7 +18,7 @@ fn submit(platform: &Platform, name: &str, gpus: u32, nodes: u32, limit_ms: Opti
 }
 
 /// Works, and saves all its work once a file says so.
-const SAVES: &str = r#"
+const CHECKPOINT_SCRIPT: &str = r#"
 import os, pathlib, time
 import engineersofai_platform as platform
 with platform.training_run() as run:
@@ -30,7 +30,7 @@ with platform.training_run() as run:
 "#;
 
 #[test]
-fn of_two_borrowers_that_are_equally_old_the_one_that_has_just_saved_its_work_gives_way() {
+fn preempts_borrower_with_most_recent_checkpoint() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     for tenant in ["nlp", "guests"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -44,7 +44,7 @@ fn of_two_borrowers_that_are_equally_old_the_one_that_has_just_saved_its_work_gi
             name,
             &json!({
                 "name": name,
-                "command": ["python3", "-c", SAVES],
+                "command": ["python3", "-c", CHECKPOINT_SCRIPT],
                 "gpus": 1,
                 "tenant": tenant,
                 "tags": {"team": tenant},
@@ -57,21 +57,21 @@ fn of_two_borrowers_that_are_equally_old_the_one_that_has_just_saved_its_work_gi
         platform.folder().join("late"),
     );
     // The younger would have less to lose, had the elder not saved its work after the younger began.
-    let elder = borrower("elder", "guests", &late);
-    platform.wait_for(&elder, &["running"]);
+    let older = borrower("elder", "guests", &late);
+    platform.wait_for(&older, &["running"]);
     let younger = borrower("younger", "guests", &early);
     platform.wait_for(&younger, &["running"]);
     std::fs::write(&late, "").unwrap();
     let attempt = eventually("the checkpoint is known", || {
-        let attempt = platform.run(&elder)["attempts"][0].clone();
+        let attempt = platform.run(&older)["attempts"][0].clone();
         attempt["checkpointed_us"].is_u64().then_some(attempt)
     });
-    let younger_began = platform.run(&younger)["attempts"][0]["placed_us"].clone();
+    let younger_placed_us = platform.run(&younger)["attempts"][0]["placed_us"].clone();
     assert!(
-        attempt["checkpointed_us"].as_u64() > younger_began.as_u64(),
+        attempt["checkpointed_us"].as_u64() > younger_placed_us.as_u64(),
         "{attempt:#}"
     );
-    let shown = platform.cli(&["runs", "show", &elder]).expect(0).to_owned();
+    let shown = platform.cli(&["runs", "show", &older]).expect(0).to_owned();
     assert!(shown.contains("checkpoint "), "{shown}");
 
     platform
@@ -88,9 +88,9 @@ fn of_two_borrowers_that_are_equally_old_the_one_that_has_just_saved_its_work_gi
         }),
     );
     platform.wait_for(&owner, &["running"]);
-    assert_eq!(platform.run(&elder)["state"], "queued");
+    assert_eq!(platform.run(&older)["state"], "queued");
     assert_eq!(platform.run(&younger)["state"], "running");
-    for run in [&elder, &younger, &owner] {
+    for run in [&older, &younger, &owner] {
         platform.cli(&["stop", run, "--yes"]).expect(0);
     }
 }
@@ -100,25 +100,25 @@ fn explain(platform: &Platform, run: &str) -> Value {
 }
 
 #[test]
-fn a_gang_that_waits_too_long_has_its_nodes_kept_and_what_ends_in_time_uses_them_meanwhile() {
+fn starved_gang_reserves_nodes_and_short_runs_backfill() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     let _second = SecondNode::join(&platform, "default", "2xA100-80G");
     let holder = submit(&platform, "holder", 1, 1, Some(3_600_000));
     platform.wait_for(&holder, &["running"]);
     let gang = submit(&platform, "gang", 2, 2, None);
     assert_eq!(explain(&platform, &gang)["tier"], "waiting-for-gang");
-    let passes = submit(&platform, "passes", 1, 1, None);
-    platform.wait_for(&passes, &["running"]);
-    platform.cli(&["stop", &passes, "--yes"]).expect(0);
-    platform.wait_for_end(&passes);
+    let overtaking = submit(&platform, "passes", 1, 1, None);
+    platform.wait_for(&overtaking, &["running"]);
+    platform.cli(&["stop", &overtaking, "--yes"]).expect(0);
+    platform.wait_for_end(&overtaking);
 
     platform
         .cli(&["policy", "set", "--reservation-after", "1ms"])
         .expect(0);
-    let waits = submit(&platform, "waits", 1, 1, None);
+    let blocked = submit(&platform, "waits", 1, 1, None);
     let short = submit(&platform, "short", 1, 1, Some(600_000));
     platform.wait_for(&short, &["running"]);
-    let waiting = explain(&platform, &waits);
+    let waiting = explain(&platform, &blocked);
     assert_eq!(waiting["tier"], "waiting-for-reserved", "{waiting:#}");
     assert_eq!(
         waiting["summary"],
@@ -134,8 +134,8 @@ fn a_gang_that_waits_too_long_has_its_nodes_kept_and_what_ends_in_time_uses_them
     platform.wait_for_end(&holder);
     platform.cli(&["stop", &short, "--yes"]).expect(0);
     platform.wait_for(&gang, &["running"]);
-    assert_eq!(platform.run(&waits)["state"], "queued");
-    platform.cli(&["stop", &waits, "--yes"]).expect(0);
+    assert_eq!(platform.run(&blocked)["state"], "queued");
+    platform.cli(&["stop", &blocked, "--yes"]).expect(0);
     platform.cli(&["stop", &gang, "--yes"]).expect(0);
     platform.wait_for_end(&gang);
 }

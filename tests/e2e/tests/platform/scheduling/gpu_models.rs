@@ -1,6 +1,6 @@
 //! Quota of single GPU models, from the command line to real processes that are told to stop.
 
-use crate::runs::guardrails::refused;
+use crate::runs::guardrails::assert_rejected;
 use platform_e2e::Platform;
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ fn submit(platform: &Platform, tenant: &str, model: Option<&str>, gpus: u32) -> 
 }
 
 /// The line of a tenant for one model.
-fn line(platform: &Platform, tenant: &str, model: &str) -> Value {
+fn quota_entry(platform: &Platform, tenant: &str, model: &str) -> Value {
     let list = platform.cli(&["quotas", "show", tenant, "--json"]).json();
     list["quotas"]
         .as_array()
@@ -43,7 +43,7 @@ fn line(platform: &Platform, tenant: &str, model: &str) -> Value {
 }
 
 #[test]
-fn an_owner_takes_back_its_model_and_who_holds_another_goes_on() {
+fn reclaim_preempts_only_borrowers_of_same_gpu_model() {
     let platform = start();
     let other = submit(&platform, "guests", Some("T4"), 4);
     let borrower = submit(&platform, "guests", Some("A100"), 4);
@@ -54,32 +54,39 @@ fn an_owner_takes_back_its_model_and_who_holds_another_goes_on() {
     let dry = platform.cli(&[&set[..], &["--dry-run"]].concat());
     let dry = dry.expect(0);
     assert!(dry.contains("A100-80G"), "{dry}");
-    assert_eq!(line(&platform, "nlp", "A100-80G"), Value::Null, "{dry}");
+    assert_eq!(
+        quota_entry(&platform, "nlp", "A100-80G"),
+        Value::Null,
+        "{dry}"
+    );
     platform
         .cli(&[&set[..], &["--limit", "3", "--lend", "2"]].concat())
         .expect(0);
-    let borrowed = line(&platform, "guests", "A100-80G");
+    let borrowed = quota_entry(&platform, "guests", "A100-80G");
     assert_eq!(
         (&borrowed["used_milli"], &borrowed["borrowed_milli"]),
         (&json!(4000), &json!(4000)),
         "{borrowed:#}"
     );
-    assert_eq!(line(&platform, "nlp", "A100-80G")["lent_milli"], 3000);
+    assert_eq!(
+        quota_entry(&platform, "nlp", "A100-80G")["lent_milli"],
+        3000
+    );
 
     // A run that takes any model has the one that it is owed.
     let owner = submit(&platform, "nlp", None, 3);
     platform.wait_for(&owner, &["running"]);
     assert_eq!(platform.run(&borrower)["state"], "queued");
     assert_eq!(platform.run(&other)["state"], "running");
-    let own = line(&platform, "nlp", "A100-80G");
+    let own = quota_entry(&platform, "nlp", "A100-80G");
     assert_eq!(
         (&own["used_milli"], &own["borrowed_milli"]),
         (&json!(3000), &json!(0)),
         "{own:#}"
     );
 
-    let above = submit(&platform, "nlp", Some("A100"), 1);
-    let explained = platform.cli(&["runs", "explain", &above]);
+    let over_limit = submit(&platform, "nlp", Some("A100"), 1);
+    let explained = platform.cli(&["runs", "explain", &over_limit]);
     let explained = explained.expect(0);
     for words in [
         "tenant nlp holds 3 of its limit of 3 GPUs of A100-80G in pool default",
@@ -89,28 +96,28 @@ fn an_owner_takes_back_its_model_and_who_holds_another_goes_on() {
     }
     platform.cli(&["stop", &other, "--yes"]).expect(0);
     platform.wait_for_end(&other);
-    let explained = platform.cli(&["runs", "explain", &above]);
+    let explained = platform.cli(&["runs", "explain", &over_limit]);
     let explained = explained.expect(0);
     assert!(explained.contains("--gpu-model T4-16G"), "{explained}");
 
     platform
         .cli(&["quotas", "set", "nlp", "--model", "A100-80G", "--remove"])
         .expect(0);
-    platform.wait_for(&above, &["running"]);
+    platform.wait_for(&over_limit, &["running"]);
 }
 
 #[test]
-fn a_line_for_a_model_that_the_pool_has_not_or_not_so_many_of_is_refused() {
+fn rejects_quota_for_missing_gpu_model_or_above_capacity() {
     let platform = start();
     let set = |model: &str, gpus: &str| {
         platform.cli(&["quotas", "set", "nlp", "--model", model, "--gpus", gpus])
     };
-    refused(
+    assert_rejected(
         &set("H100-80G", "1"),
         5,
         &["H100-80G", "A100-80G, T4-16G", "platform nodes list"],
     );
-    refused(
+    assert_rejected(
         &set("A100-80G", "5"),
         5,
         &[

@@ -1,11 +1,11 @@
 //! In what order a tenant's runs wait, from the command line to real processes.
 
-use crate::runs::guardrails::refused;
+use crate::runs::guardrails::assert_rejected;
 use platform_e2e::Platform;
 use serde_json::{Value, json};
 
 /// A run of one GPU that ends by itself after so many seconds.
-fn takes(name: &str, seconds: &str) -> Value {
+fn sleep_spec(name: &str, seconds: &str) -> Value {
     json!({
         "name": name,
         "command": ["sleep", seconds],
@@ -16,16 +16,16 @@ fn takes(name: &str, seconds: &str) -> Value {
 
 /// One GPU, whose user's runs called `long` and `short` have each ended three times, and a run that
 /// holds it now.
-fn with_a_history() -> (Platform, String) {
+fn start_with_history() -> (Platform, String) {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     for (name, seconds) in [("long", "1"), ("short", "0")] {
         for number in 0..3 {
-            let run = platform.submit(&format!("{name}-{number}"), &takes(name, seconds));
+            let run = platform.submit(&format!("{name}-{number}"), &sleep_spec(name, seconds));
             let ended = platform.wait_for_end(&run);
             assert_eq!(ended["state"], "succeeded", "{ended:#}");
         }
     }
-    let holder = platform.submit("holder", &takes("holder", "1000"));
+    let holder = platform.submit("holder", &sleep_spec("holder", "1000"));
     platform.wait_for(&holder, &["running"]);
     (platform, holder)
 }
@@ -39,10 +39,10 @@ fn placed_us(run: &Value) -> u64 {
 }
 
 #[test]
-fn the_order_of_a_pool_is_set_shown_audited_and_holds_for_those_that_wait() {
-    let (platform, holder) = with_a_history();
-    let long = platform.submit("long", &takes("long", "0"));
-    let short = platform.submit("short", &takes("short", "0"));
+fn pool_order_change_applies_to_queued_runs() {
+    let (platform, holder) = start_with_history();
+    let long = platform.submit("long", &sleep_spec("long", "0"));
+    let short = platform.submit("short", &sleep_spec("short", "0"));
     let before: Value = platform.cli(&["pools", "list", "--json"]).json();
     assert_eq!(before["pools"][0]["order"], "fifo");
     assert!(!reasons(&platform, &long).contains("shortest"));
@@ -67,14 +67,14 @@ fn the_order_of_a_pool_is_set_shown_audited_and_holds_for_those_that_wait() {
             .expect(0)
             .contains("shortest-predicted, 12h 00m at most")
     );
-    let said = reasons(&platform, &long);
+    let explanation = reasons(&platform, &long);
     assert!(
-        said.contains("takes the shortest first: it is predicted to take")
-            && said.contains("it goes first once it has waited for 12 h"),
-        "{said}"
+        explanation.contains("takes the shortest first: it is predicted to take")
+            && explanation.contains("it goes first once it has waited for 12 h"),
+        "{explanation}"
     );
-    let waits = platform.cli(&["runs", "explain", &long, "--json"]).json();
-    assert_eq!(waits["queue_ahead"], 1, "behind the short one: {waits:#}");
+    let queued = platform.cli(&["runs", "explain", &long, "--json"]).json();
+    assert_eq!(queued["queue_ahead"], 1, "behind the short one: {queued:#}");
 
     platform.cli(&["stop", &holder, "--yes"]).expect(0);
     let (short, long) = (platform.wait_for_end(&short), platform.wait_for_end(&long));
@@ -82,22 +82,22 @@ fn the_order_of_a_pool_is_set_shown_audited_and_holds_for_those_that_wait() {
 }
 
 #[test]
-fn orders_and_bounds_that_are_none_are_refused_with_those_there_are() {
+fn rejects_invalid_queue_order_and_age_bound() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
-    refused(
+    assert_rejected(
         &platform.cli(&["pools", "set", "default", "--order", "random"]),
         2,
         &["random", "fifo", "shortest-predicted", "least-attained"],
     );
-    refused(
+    assert_rejected(
         &platform.cli(&["pools", "set", "default", "--age-bound", "500d"]),
         2,
         &["43200000 s", "1 s to 365 d"],
     );
-    refused(&platform.cli(&["pools", "set", "default"]), 2, &["--order"]);
-    let answer = platform
+    assert_rejected(&platform.cli(&["pools", "set", "default"]), 2, &["--order"]);
+    let response = platform
         .http()
-        .change(
+        .send_json(
             "PUT",
             "/v1/pools/default",
             "bad-order",
@@ -105,10 +105,10 @@ fn orders_and_bounds_that_are_none_are_refused_with_those_there_are() {
         )
         .expect("an answer");
     assert!(
-        answer
+        response
             .text()
             .contains("fifo, shortest-predicted, least-attained"),
         "{}",
-        answer.text()
+        response.text()
     );
 }

@@ -1,48 +1,48 @@
 //! Runs that name several pools, from the command line to processes on nodes of different models.
 
-use crate::runs::guardrails::refused;
-use platform_e2e::{Finished, Platform, SecondNode};
+use crate::runs::guardrails::assert_rejected;
+use platform_e2e::{CommandOutput, Platform, SecondNode};
 
 /// A run of one GPU in these pools that sleeps until it is stopped.
-fn sleeper(platform: &Platform, pools: &str, how: &[&str]) -> Finished {
+fn submit_sleeper(platform: &Platform, pools: &str, flags: &[&str]) -> CommandOutput {
     let run = [
         "run", "--tag", "team=nlp", "--gpus", "1", "--pool", pools, "--name", "sleeper",
     ];
-    platform.cli(&[&run[..], how, &["--", "sleep", "1000"]].concat())
+    platform.cli(&[&run[..], flags, &["--", "sleep", "1000"]].concat())
 }
 
-fn submitted(platform: &Platform) -> String {
-    let reply = sleeper(platform, "default,t4", &["--detach", "--json"]).json();
+fn submit(platform: &Platform) -> String {
+    let reply = submit_sleeper(platform, "default,t4", &["--detach", "--json"]).json();
     reply["run"]["id"].as_str().expect("a run's id").to_owned()
 }
 
 #[test]
-fn a_run_starts_in_the_first_of_its_pools_that_has_room_and_says_which() {
+fn run_starts_in_first_listed_pool_with_capacity() {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     let _second = SecondNode::join(&platform, "t4", "1xT4-16G");
 
-    let first = submitted(&platform);
+    let first = submit(&platform);
     platform.wait_for(&first, &["running"]);
-    let planned = sleeper(&platform, "default,t4", &["--dry-run"]);
+    let planned = submit_sleeper(&platform, "default,t4", &["--dry-run"]);
     let planned = planned.expect(0);
     assert!(planned.contains("default, else t4"), "{planned}");
     assert!(planned.contains("starts now in pool t4"), "{planned}");
 
-    let second = submitted(&platform);
-    let there = platform.wait_for(&second, &["running"]);
-    let attempt = &there["attempts"][0];
-    assert_eq!(attempt["pool"], "t4", "{there:#}");
+    let second = submit(&platform);
+    let running = platform.wait_for(&second, &["running"]);
+    let attempt = &running["attempts"][0];
+    assert_eq!(attempt["pool"], "t4", "{running:#}");
     let device = &attempt["members"][0]["devices"][0];
-    assert_eq!(device["model"], "T4-16G", "{there:#}");
+    assert_eq!(device["model"], "T4-16G", "{running:#}");
 
-    let third = submitted(&platform);
+    let third = submit(&platform);
     let explained = platform.cli(&["runs", "explain", &third]);
     let explained = explained.expect(0);
-    for told in [
+    for expected in [
         "no node of pool default has room for 1 GPU now",
         "pool t4: 1 of 1 nodes: GPUs exhausted",
     ] {
-        assert!(explained.contains(told), "{explained}");
+        assert!(explained.contains(expected), "{explained}");
     }
     let listed = platform.cli(&["ps"]);
     let listed = listed.expect(0);
@@ -57,8 +57,8 @@ fn a_run_starts_in_the_first_of_its_pools_that_has_room_and_says_which() {
     let third = platform.wait_for(&third, &["running"]);
     assert_eq!(third["attempts"][0]["pool"], "default", "{third:#}");
 
-    refused(
-        &sleeper(&platform, "default,t5", &[]),
+    assert_rejected(
+        &submit_sleeper(&platform, "default,t5", &[]),
         4,
         &["\"t5\"", "default, t4", "platform pools list"],
     );

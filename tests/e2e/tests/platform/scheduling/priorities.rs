@@ -1,14 +1,14 @@
 //! Priority classes, from the command line to real processes: who may use which, who is stopped for whom,
 //! and that a change of the policy reaches nobody who was admitted before it.
 
-use crate::runs::guardrails::refused;
+use crate::runs::guardrails::assert_rejected;
 use crate::runs::retries::SAVES_WHEN_WARNED;
 use platform_e2e::Platform;
 use platform_e2e::wait::eventually;
 use serde_json::json;
 
 /// One GPU, and runs that may be stopped at once.
-fn one_device() -> Platform {
+fn start_with_one_gpu() -> Platform {
     let platform = Platform::with_devices(&["1xA100-80G"]);
     platform
         .cli(&["policy", "set", "--minimum-run", "1ms"])
@@ -17,10 +17,10 @@ fn one_device() -> Platform {
 }
 
 #[test]
-fn a_run_that_asked_for_a_warning_saves_before_it_gives_way() {
-    let platform = one_device();
+fn run_receives_warning_signal_before_preemption() {
+    let platform = start_with_one_gpu();
     let folder = platform.code("saving", &[("train.py", SAVES_WHEN_WARNED)]);
-    let ask = [
+    let arguments = [
         "run",
         "--detach",
         "--json",
@@ -34,14 +34,14 @@ fn a_run_that_asked_for_a_warning_saves_before_it_gives_way() {
         "5m:usr2",
         "train.py",
     ];
-    let reply = platform.cli_in(&folder, &ask).json();
+    let reply = platform.cli_in(&folder, &arguments).json();
     let low = reply["run"]["id"].as_str().expect("a run's id").to_owned();
     platform.wait_for(&low, &["running"]);
     eventually("it can be warned", || {
         let log = platform.cli(&["logs", &low]);
         log.stdout.contains("ready").then_some(())
     });
-    let high = submitted(&platform, &["--priority", "high"], "1000");
+    let high = submit(&platform, &["--priority", "high"], "1000");
     platform.wait_for(&high, &["running"]);
     let stopped = platform.run(&low);
     assert_eq!(stopped["state"], "queued", "{stopped:#}");
@@ -51,7 +51,7 @@ fn a_run_that_asked_for_a_warning_saves_before_it_gives_way() {
 }
 
 /// Submits from the command line and gives the run's id.
-fn submitted(platform: &Platform, priority: &[&str], seconds: &str) -> String {
+fn submit(platform: &Platform, priority: &[&str], seconds: &str) -> String {
     let run = ["run", "--detach", "--json", "--tag", "team=nlp"];
     let command = ["--", "sleep", seconds];
     let reply = platform
@@ -61,12 +61,12 @@ fn submitted(platform: &Platform, priority: &[&str], seconds: &str) -> String {
 }
 
 #[test]
-fn a_higher_class_stops_the_cheapest_lower_run_of_its_tenant_which_goes_on_afterwards() {
-    let platform = one_device();
-    let low = submitted(&platform, &["--priority", "low"], "1000");
+fn higher_priority_preempts_lower_run_which_later_resumes() {
+    let platform = start_with_one_gpu();
+    let low = submit(&platform, &["--priority", "low"], "1000");
     platform.wait_for(&low, &["running"]);
-    let equal = submitted(&platform, &["--priority", "-50"], "1000");
-    let high = submitted(&platform, &["--priority", "high"], "1000");
+    let equal = submit(&platform, &["--priority", "-50"], "1000");
+    let high = submit(&platform, &["--priority", "high"], "1000");
     let running = platform.wait_for(&high, &["running"]);
     assert_eq!(
         (
@@ -84,9 +84,9 @@ fn a_higher_class_stops_the_cheapest_lower_run_of_its_tenant_which_goes_on_after
     );
     assert_eq!(stopped["attempts"][0]["end_kind"], "preempted");
     // A number is of the class that it lies in, and an equal stops nobody.
-    let waits = platform.run(&equal);
+    let queued = platform.run(&equal);
     assert_eq!(
-        (&waits["state"], &waits["spec"]["priority_class"]),
+        (&queued["state"], &queued["spec"]["priority_class"]),
         (&json!("queued"), &json!("low"))
     );
     let shown = platform.cli(&["runs", "show", &high]);
@@ -109,8 +109,8 @@ fn a_higher_class_stops_the_cheapest_lower_run_of_its_tenant_which_goes_on_after
 }
 
 #[test]
-fn a_class_is_closed_by_name_and_by_number_and_opened_by_the_policy() {
-    let platform = one_device();
+fn restricted_priority_class_is_rejected_until_policy_allows_it() {
+    let platform = start_with_one_gpu();
     let token = platform
         .cli(&["tokens", "create", "--user", "ada", "--quiet"])
         .expect(0)
@@ -125,7 +125,7 @@ fn a_class_is_closed_by_name_and_by_number_and_opened_by_the_policy() {
             .env("PLATFORM_TOKEN", &token);
         platform_e2e::finish(&mut command)
     };
-    refused(
+    assert_rejected(
         &as_member(&["--priority", "urgent"]),
         5,
         &[
@@ -134,18 +134,18 @@ fn a_class_is_closed_by_name_and_by_number_and_opened_by_the_policy() {
             "--priority high",
         ],
     );
-    refused(
+    assert_rejected(
         &as_member(&["--priority", "51"]),
         5,
         &["priority 51 is above high (50), the highest class open to you"],
     );
     // An array and a dry run are bound alike, and so is whoever speaks to the server without us.
-    refused(
+    assert_rejected(
         &as_member(&["--priority", "urgent", "--array", "0-3"]),
         5,
         &["for a tenant-admin"],
     );
-    refused(
+    assert_rejected(
         &as_member(&["--priority", "51", "--dry-run"]),
         5,
         &["above high"],
@@ -153,7 +153,7 @@ fn a_class_is_closed_by_name_and_by_number_and_opened_by_the_policy() {
     let reply = platform
         .http()
         .with_token(Some(&token))
-        .change(
+        .send_json(
             "POST",
             "/v1/runs",
             "bypass",
@@ -164,7 +164,7 @@ fn a_class_is_closed_by_name_and_by_number_and_opened_by_the_policy() {
         (reply.status, reply.json()["code"].as_str()),
         (422, Some("refused"))
     );
-    refused(
+    assert_rejected(
         &as_member(&["--priority", "hihg"]),
         2,
         &["priority class \"hihg\" does not exist"],
@@ -183,12 +183,12 @@ fn a_class_is_closed_by_name_and_by_number_and_opened_by_the_policy() {
     );
     let opened = as_member(&["--priority", "urgent", "--detach", "--json"]).json();
     assert_eq!(opened["run"]["spec"]["priority"], 100, "{opened:#}");
-    let audited = platform.cli(&["policy", "show", "--json"]).json();
+    let policy = platform.cli(&["policy", "show", "--json"]).json();
     assert_eq!(
-        audited["priority_classes"]["urgent"],
+        policy["priority_classes"]["urgent"],
         json!({"priority": 100, "preempts": false})
     );
-    refused(
+    assert_rejected(
         &platform.cli(&[
             "policy",
             "set",
@@ -201,9 +201,9 @@ fn a_class_is_closed_by_name_and_by_number_and_opened_by_the_policy() {
 }
 
 #[test]
-fn a_class_that_is_taken_away_leaves_what_waits_and_runs_as_it_is() {
-    let platform = one_device();
-    let low = submitted(&platform, &["--priority", "low"], "1000");
+fn removing_priority_class_does_not_affect_admitted_runs() {
+    let platform = start_with_one_gpu();
+    let low = submit(&platform, &["--priority", "low"], "1000");
     platform.wait_for(&low, &["running"]);
     platform
         .cli(&[
@@ -215,14 +215,14 @@ fn a_class_that_is_taken_away_leaves_what_waits_and_runs_as_it_is() {
             "low",
         ])
         .expect(0);
-    let kept = platform.run(&low);
+    let unchanged = platform.run(&low);
     assert_eq!(
-        (&kept["state"], &kept["spec"]["priority_class"]),
+        (&unchanged["state"], &unchanged["spec"]["priority_class"]),
         (&json!("running"), &json!("low"))
     );
     // It goes before what is below it, and waits for the room that it does not take.
-    let equal = submitted(&platform, &["--priority", "-50"], "1000");
-    let patient = submitted(&platform, &["--priority", "patient"], "1000");
+    let equal = submit(&platform, &["--priority", "-50"], "1000");
+    let patient = submit(&platform, &["--priority", "patient"], "1000");
     platform.cli(&["stop", &low, "--yes"]).expect(0);
     platform.wait_for(&patient, &["running"]);
     assert_eq!(platform.run(&equal)["state"], "queued");

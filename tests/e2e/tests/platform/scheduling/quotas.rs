@@ -1,6 +1,6 @@
 //! Quota, borrowing and taking back, from the command line to real processes that are told to stop.
 
-use crate::runs::guardrails::refused;
+use crate::runs::guardrails::assert_rejected;
 use platform_e2e::Platform;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ fn quota_of(platform: &Platform, tenant: &str) -> Value {
 }
 
 /// Four GPUs, two of them guaranteed to nlp, and a run of guests that borrows three.
-fn with_a_borrower() -> (Platform, String) {
+fn start_with_borrower() -> (Platform, String) {
     let platform = Platform::with_devices(&["4xA100-80G"]);
     for tenant in ["nlp", "guests"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -61,8 +61,8 @@ fn with_a_borrower() -> (Platform, String) {
 }
 
 #[test]
-fn an_owner_takes_back_its_quota_and_the_borrower_saves_waits_and_goes_on() {
-    let (platform, borrower) = with_a_borrower();
+fn borrower_checkpoints_and_resumes_after_quota_is_reclaimed() {
+    let (platform, borrower) = start_with_borrower();
     platform
         .cli(&["quotas", "set", "nlp", "--gpus", "2"])
         .expect(0);
@@ -85,9 +85,9 @@ fn an_owner_takes_back_its_quota_and_the_borrower_saves_waits_and_goes_on() {
         }),
     );
     platform.wait_for(&owner, &["running"]);
-    let waits = platform.run(&borrower);
-    assert_eq!(waits["state"], "queued", "{waits:#}");
-    let detail = waits["detail"].as_str().unwrap_or_default();
+    let requeued = platform.run(&borrower);
+    assert_eq!(requeued["state"], "queued", "{requeued:#}");
+    let detail = requeued["detail"].as_str().unwrap_or_default();
     assert!(
         detail.contains(&format!("the quota it borrowed went back to {owner}")),
         "{detail}"
@@ -119,8 +119,8 @@ fn an_owner_takes_back_its_quota_and_the_borrower_saves_waits_and_goes_on() {
 }
 
 #[test]
-fn a_dry_run_of_a_quota_says_who_would_give_back_and_changes_nothing() {
-    let (platform, borrower) = with_a_borrower();
+fn quota_dry_run_lists_preemptions_without_applying_them() {
+    let (platform, borrower) = start_with_borrower();
     let waiting = platform.submit(
         "waiting",
         &json!({
@@ -132,9 +132,9 @@ fn a_dry_run_of_a_quota_says_who_would_give_back_and_changes_nothing() {
         }),
     );
     let set = ["quotas", "set", "nlp", "--gpus", "2", "--dry-run"];
-    let would = platform.cli(&[&set[..], &["--json"]].concat()).json();
+    let plan = platform.cli(&[&set[..], &["--json"]].concat()).json();
     assert_eq!(
-        would["preempts"],
+        plan["preempts"],
         json!([{
             "run": borrower,
             "name": "borrower",
@@ -145,14 +145,14 @@ fn a_dry_run_of_a_quota_says_who_would_give_back_and_changes_nothing() {
             "preemptor_tenant": "nlp",
         }])
     );
-    let said = platform.cli(&set);
-    said.expect(0);
+    let output = platform.cli(&set);
+    output.expect(0);
     assert!(
-        said.stderr.contains(&format!(
+        output.stderr.contains(&format!(
             "{borrower} (borrower) of guests would be stopped and queued again for {waiting} of nlp"
         )),
         "{}",
-        said.stderr
+        output.stderr
     );
     assert_eq!(quota_of(&platform, "nlp").get("gpu_milli"), None);
     assert_eq!(platform.run(&borrower)["state"], "running");
@@ -164,7 +164,7 @@ fn a_dry_run_of_a_quota_says_who_would_give_back_and_changes_nothing() {
 }
 
 #[test]
-fn quotas_that_could_never_be_kept_and_trees_that_are_none_are_refused_with_what_is_allowed() {
+fn rejects_unsatisfiable_quotas_and_invalid_tenant_hierarchies() {
     let platform = Platform::with_devices(&["4xA100-80G"]);
     for tenant in ["research", "nlp"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -205,12 +205,12 @@ fn quotas_that_could_never_be_kept_and_trees_that_are_none_are_refused_with_what
         ),
     ];
     for (arguments, code, words) in table {
-        refused(&platform.cli(arguments), *code, words);
+        assert_rejected(&platform.cli(arguments), *code, words);
     }
     platform
         .cli(&["quotas", "set", "nlp", "--gpus", "1"])
         .expect(0);
-    refused(
+    assert_rejected(
         &platform.cli(&[
             "run",
             "--gpus",

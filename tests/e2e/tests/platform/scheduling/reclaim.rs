@@ -4,7 +4,7 @@ use platform_e2e::Platform;
 use serde_json::json;
 
 #[test]
-fn devices_that_come_free_are_kept_for_an_owner_until_those_who_borrow_the_rest_give_way() {
+fn freed_gpus_stay_reserved_for_owner_during_reclaim() {
     let platform = Platform::with_devices(&["4xA100-80G"]);
     for tenant in ["nlp", "guests"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -55,7 +55,7 @@ fn devices_that_come_free_are_kept_for_an_owner_until_those_who_borrow_the_rest_
 }
 
 #[test]
-fn who_borrows_least_has_a_part_of_what_another_borrows_alone() {
+fn borrowed_gpus_are_rebalanced_between_tenants() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     for tenant in ["nlp", "ads", "vision"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -86,16 +86,16 @@ fn who_borrows_least_has_a_part_of_what_another_borrows_alone() {
     let other = submit("other", "vision");
     platform.wait_for(&other, &["running"]);
     let states = borrowers.map(|run| platform.run(&run));
-    let [gives_way] = states
+    let [preempted] = states
         .iter()
         .filter(|run| run["state"] == "queued")
         .collect::<Vec<_>>()[..]
     else {
         panic!("one of two waits again: {states:#?}");
     };
-    let said = gives_way["detail"].as_str().unwrap_or_default();
+    let detail = preempted["detail"].as_str().unwrap_or_default();
     assert!(
-        said.contains("its tenant borrowed more than its part"),
-        "{gives_way:#}"
+        detail.contains("its tenant borrowed more than its part"),
+        "{preempted:#}"
     );
 }

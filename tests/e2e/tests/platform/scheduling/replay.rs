@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 /// Two devices; a run of guests that borrows both, and one of nlp that takes one back once it has a
 /// quota: what a week of quarrels is made of, in seconds.
-fn with_a_quarrel() -> Platform {
+fn start_with_preemption() -> Platform {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     for tenant in ["nlp", "guests"] {
         platform.cli(&["tenants", "create", tenant]).expect(0);
@@ -39,14 +39,14 @@ fn with_a_quarrel() -> Platform {
     platform
 }
 
-fn simulated(platform: &Platform, arguments: &[&str]) -> Value {
+fn simulate(platform: &Platform, arguments: &[&str]) -> Value {
     let mut all = vec!["simulate", "--history", "1h"];
     all.extend(arguments);
     all.push("--json");
     platform.cli(&all).json()
 }
 
-fn of<'a>(report: &'a Value, tenant: &str) -> &'a Value {
+fn tenant_report<'a>(report: &'a Value, tenant: &str) -> &'a Value {
     report["tenants"]
         .as_array()
         .and_then(|tenants| tenants.iter().find(|other| other["tenant"] == tenant))
@@ -54,8 +54,8 @@ fn of<'a>(report: &'a Value, tenant: &str) -> &'a Value {
 }
 
 #[test]
-fn a_replayed_history_is_as_it_was_and_other_quotas_would_have_changed_it() {
-    let platform = with_a_quarrel();
+fn replay_matches_history_and_shows_effect_of_proposed_quotas() {
+    let platform = start_with_preemption();
     let proposed = platform.folder().join("proposed.toml");
     std::fs::write(
         &proposed,
@@ -64,26 +64,29 @@ fn a_replayed_history_is_as_it_was_and_other_quotas_would_have_changed_it() {
     )
     .expect("a file");
     let path = proposed.display().to_string();
-    let report = simulated(&platform, &["--quotas", &path]);
+    let report = simulate(&platform, &["--quotas", &path]);
 
-    let guests = of(&report, "guests");
-    for told in ["happened", "replayed"] {
-        assert_eq!(guests[told]["preemptions"], 1, "{told}: {report:#}");
-        assert_eq!(guests[told]["runs"], 1);
+    let guests = tenant_report(&report, "guests");
+    for scenario in ["happened", "replayed"] {
+        assert_eq!(guests[scenario]["preemptions"], 1, "{scenario}: {report:#}");
+        assert_eq!(guests[scenario]["runs"], 1);
     }
     assert_eq!(guests["proposed"]["preemptions"], 0, "{report:#}");
-    let nlp = of(&report, "nlp");
-    let wait_us = |told: &str| nlp[told]["wait_mean_us"].as_u64().expect("a wait");
+    let nlp = tenant_report(&report, "nlp");
+    let wait_us = |scenario: &str| nlp[scenario]["wait_mean_us"].as_u64().expect("a wait");
     // It waits for the whole of the other run, and no longer for its stop alone.
     assert!(
         wait_us("proposed") > wait_us("replayed") + 1_000_000,
         "{report:#}"
     );
     let total = &report["total"];
-    for told in ["happened", "replayed", "proposed"] {
-        let held_us = total[told]["gpu_us"].as_u64().expect("devices held");
-        assert!(held_us > 2 * 5_000_000 - 1_000_000, "{told}: {report:#}");
-        assert!(total[told]["cost_micro"].as_u64() > Some(0));
+    for scenario in ["happened", "replayed", "proposed"] {
+        let held_us = total[scenario]["gpu_us"].as_u64().expect("devices held");
+        assert!(
+            held_us > 2 * 5_000_000 - 1_000_000,
+            "{scenario}: {report:#}"
+        );
+        assert!(total[scenario]["cost_micro"].as_u64() > Some(0));
     }
 
     // For people, the same in one table, with the replay's speed.
@@ -100,7 +103,7 @@ fn a_replayed_history_is_as_it_was_and_other_quotas_would_have_changed_it() {
 }
 
 #[test]
-fn a_proposal_that_the_platform_would_refuse_is_refused() {
+fn simulate_rejects_invalid_proposed_quotas() {
     let platform = Platform::with_devices(&["2xA100-80G"]);
     let id = platform.submit(
         "only",
@@ -109,7 +112,7 @@ fn a_proposal_that_the_platform_would_refuse_is_refused() {
     platform.wait_for_end(&id);
     let proposed = platform.folder().join("proposed.toml");
     let path = proposed.display().to_string();
-    for (text, said) in [
+    for (text, expected) in [
         (
             "[[quota]]\ntenant = \"default\"\npool = \"default\"\ngpus = 3\n",
             "more than pool default can guarantee",
@@ -123,6 +126,6 @@ fn a_proposal_that_the_platform_would_refuse_is_refused() {
         std::fs::write(&proposed, text).expect("a file");
         let refused = platform.cli(&["simulate", "--history", "1h", "--quotas", &path]);
         refused.expect(2);
-        assert!(refused.stderr.contains(said), "{}", refused.stderr);
+        assert!(refused.stderr.contains(expected), "{}", refused.stderr);
     }
 }

@@ -3,7 +3,7 @@
 use platform_e2e::{Options, Platform};
 use serde_json::{Value, json};
 
-fn holds(platform: &Platform, key: &str, gpus: u32) -> Value {
+fn start_run(platform: &Platform, key: &str, gpus: u32) -> Value {
     let run = platform.submit(
         key,
         &json!({
@@ -16,7 +16,7 @@ fn holds(platform: &Platform, key: &str, gpus: u32) -> Value {
     platform.wait_for(&run, &["running"])
 }
 
-fn indexes(platform: &Platform, run: &Value) -> Vec<u64> {
+fn device_indexes(platform: &Platform, run: &Value) -> Vec<u64> {
     let node = platform.cli(&["nodes", "list", "--json"]).json()["nodes"][0].clone();
     let devices = node["devices"].as_array().expect("devices");
     devices
@@ -30,18 +30,26 @@ fn indexes(platform: &Platform, run: &Value) -> Vec<u64> {
 }
 
 #[test]
-fn a_run_of_four_gpus_gets_one_nvlink_island_and_the_node_says_how_it_is_wired() {
+fn four_gpu_run_is_placed_on_one_nvlink_island() {
     let platform = Platform::start_with(Options {
         devices: vec!["8xA100-80G/4".to_owned()],
         arguments: vec!["--rack".to_owned(), "r12".to_owned()],
         ..Options::default()
     });
-    let one = holds(&platform, "one", 1);
-    assert_eq!(indexes(&platform, &one), [0]);
-    let four = holds(&platform, "four", 4);
-    assert_eq!(indexes(&platform, &four), [4, 5, 6, 7], "the whole island");
-    let two = holds(&platform, "two", 2);
-    assert_eq!(indexes(&platform, &two), [1, 2], "the one that is begun");
+    let one = start_run(&platform, "one", 1);
+    assert_eq!(device_indexes(&platform, &one), [0]);
+    let four = start_run(&platform, "four", 4);
+    assert_eq!(
+        device_indexes(&platform, &four),
+        [4, 5, 6, 7],
+        "the whole island"
+    );
+    let two = start_run(&platform, "two", 2);
+    assert_eq!(
+        device_indexes(&platform, &two),
+        [1, 2],
+        "the one that is begun"
+    );
 
     let node = four["attempts"][0]["members"][0]["node"].as_str();
     let name = node.expect("a node").to_owned();

@@ -2,7 +2,7 @@
 //! replicas die, versions follow each other, and somebody tries to pass a guardrail by.
 
 use crate::tracking::sdk::python;
-use platform_e2e::{Finished, Http, Platform, Reply, eventually};
+use platform_e2e::{CommandOutput, HttpClient, HttpResponse, Platform, eventually};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -55,14 +55,14 @@ pub fn train_script(platform: &Platform, version: usize, script: &str) {
     });
 }
 
-pub fn shown(platform: &Platform) -> Value {
+pub fn get_deployment(platform: &Platform) -> Value {
     platform.http().get("/v1/deployments/flowers")
 }
 
 /// The gateway as the local administrator.
-pub fn gateway(platform: &Platform) -> Http {
+pub fn gateway(platform: &Platform) -> HttpClient {
     let url = eventually("the gateway has told of itself", || {
-        let shown = shown(platform);
+        let shown = get_deployment(platform);
         let url = shown["url"]
             .as_str()
             .or(shown["releases"][0]["url"].as_str());
@@ -71,7 +71,7 @@ pub fn gateway(platform: &Platform) -> Http {
     let address = url
         .strip_prefix("http://")
         .and_then(|rest| rest.split('/').next());
-    Http {
+    HttpClient {
         address: address
             .and_then(|address| address.parse().ok())
             .unwrap_or_else(|| panic!("{url}")),
@@ -81,14 +81,14 @@ pub fn gateway(platform: &Platform) -> Http {
 
 pub const ROWS: &[u8] = b"[[5.1, 1.4], [6.3, 4.7]]";
 
-fn ask(gateway: &Http, path: &str) -> Reply {
+fn predict(gateway: &HttpClient, path: &str) -> HttpResponse {
     gateway
         .send("POST", path, None, ROWS)
         .unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
 #[test]
-fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_training() {
+fn registered_model_is_validated_staged_and_served() {
     let platform = Platform::start();
     train(&platform, "0.97", 0);
     let planned = platform
@@ -114,7 +114,7 @@ fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_traini
             deployed.stderr
         );
     }
-    let deployment = shown(&platform);
+    let deployment = get_deployment(&platform);
     assert_eq!(
         (
             &deployment["production"],
@@ -129,18 +129,18 @@ fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_traini
 
     let gateway = gateway(&platform);
     for path in ["/flowers", "/flowers/v1", "/flowers/v1/predict"] {
-        let answer = ask(&gateway, path).expect_ok();
-        assert_eq!(answer["predictions"], json!([0, 1]), "{path}: {answer}");
+        let response = predict(&gateway, path).expect_ok();
+        assert_eq!(response["predictions"], json!([0, 1]), "{path}: {response}");
     }
     assert_eq!(
-        ask(&gateway.with_token(None), "/flowers").status,
+        predict(&gateway.with_token(None), "/flowers").status,
         401,
         "anonymous"
     );
-    let answer = platform.cli(&["predict", "flowers", "[[9.0, 9.0]]"]);
+    let response = platform.cli(&["predict", "flowers", "[[9.0, 9.0]]"]);
     assert!(
-        answer.expect(0).contains("\"predictions\":[1]"),
-        "{answer:?}"
+        response.expect(0).contains("\"predictions\":[1]"),
+        "{response:?}"
     );
     assert_eq!(
         gateway
@@ -149,7 +149,7 @@ fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_traini
             .status,
         500
     );
-    assert_eq!(ask(&gateway, "/roses").status, 404);
+    assert_eq!(predict(&gateway, "/roses").status, 404);
 
     // Its training saw no flower like these.
     let unusual = json!(vec![[5.3, 4.7]; 250]).to_string();
@@ -166,7 +166,7 @@ fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_traini
     });
     assert_eq!(column["verdict"], "moved", "{column:#}");
     eventually("the deployment says so, and so does the audit", || {
-        let drifted = shown(&platform)["releases"][0]["drifted"].to_string();
+        let drifted = get_deployment(&platform)["releases"][0]["drifted"].to_string();
         let audit = platform.cli(&["audit", "list", "--action", "deployment.drift", "--json"]);
         (drifted.contains('1') && audit.expect(0).contains("flowers")).then_some(())
     });
@@ -202,13 +202,13 @@ fn a_registered_model_is_tried_staged_and_served_and_answers_as_it_did_in_traini
         .cli(&["deployments", "stop", "flowers", "--yes"])
         .expect(0);
     eventually("nothing of it is left", || {
-        (shown(&platform)["releases"][0]["state"] == "retired").then_some(())
+        (get_deployment(&platform)["releases"][0]["state"] == "retired").then_some(())
     });
-    assert_ne!(ask(&gateway, "/flowers").status, 200);
+    assert_ne!(predict(&gateway, "/flowers").status, 200);
 }
 
 #[test]
-fn a_new_version_takes_over_and_a_replica_dies_without_one_failed_request() {
+fn no_request_fails_during_replica_crash_and_rollout() {
     let platform = Platform::start();
     train(&platform, "0.97", 0);
     platform
@@ -216,14 +216,14 @@ fn a_new_version_takes_over_and_a_replica_dies_without_one_failed_request() {
         .expect(0);
     train(&platform, "0.98", 1);
     let gateway = gateway(&platform);
-    let over = AtomicBool::new(false);
-    let answered = std::thread::scope(|scope| {
+    let done = AtomicBool::new(false);
+    let counts = std::thread::scope(|scope| {
         let clients: Vec<_> = (0..4)
             .map(|_| {
                 scope.spawn(|| {
                     let mut seen = [0_u64; 2];
-                    while !over.load(Ordering::Relaxed) {
-                        let reply = ask(&gateway, "/flowers");
+                    while !done.load(Ordering::Relaxed) {
+                        let reply = predict(&gateway, "/flowers");
                         assert_eq!(reply.status, 200, "{}", reply.text());
                         match reply.json()["version"].as_str() {
                             Some("1") => seen[0] += 1,
@@ -241,7 +241,7 @@ fn a_new_version_takes_over_and_a_replica_dies_without_one_failed_request() {
                 .cli(&["deploy", "flowers", "--production"])
                 .expect(0);
         }));
-        over.store(true, Ordering::Relaxed);
+        done.store(true, Ordering::Relaxed);
         let seen: Vec<[u64; 2]> = clients
             .into_iter()
             .map(|client| client.join().unwrap())
@@ -249,9 +249,9 @@ fn a_new_version_takes_over_and_a_replica_dies_without_one_failed_request() {
         result.unwrap();
         seen
     });
-    let of = |version: usize| answered.iter().map(|seen| seen[version]).sum::<u64>();
-    assert!(of(0) > 0 && of(1) > 0, "{answered:?}");
-    let release = &shown(&platform)["releases"][0];
+    let total_for = |version: usize| counts.iter().map(|seen| seen[version]).sum::<u64>();
+    assert!(total_for(0) > 0 && total_for(1) > 0, "{counts:?}");
+    let release = &get_deployment(&platform)["releases"][0];
     let canary: Vec<i64> = release["steps"]
         .as_array()
         .unwrap()
@@ -269,28 +269,28 @@ fn a_new_version_takes_over_and_a_replica_dies_without_one_failed_request() {
         ])
         .expect(0);
     eventually("the first version is back", || {
-        (ask(&gateway, "/flowers").json()["version"] == "1").then_some(())
+        (predict(&gateway, "/flowers").json()["version"] == "1").then_some(())
     });
 }
 
 #[test]
-fn a_staged_model_sleeps_while_nobody_asks_and_the_first_request_wakes_it() {
+fn idle_staged_release_scales_to_zero_and_wakes_on_request() {
     let platform = Platform::start();
-    let soon = ["policy", "set", "--serving", "staging-sleeps-after=1s"];
-    platform.cli(&soon).expect(0);
+    let set_idle_timeout = ["policy", "set", "--serving", "staging-sleeps-after=1s"];
+    platform.cli(&set_idle_timeout).expect(0);
     train(&platform, "0.97", 0);
     platform.cli(&["deploy", "flowers"]).expect(0);
     eventually("it sleeps", || {
-        let release = &shown(&platform)["releases"][0];
+        let release = &get_deployment(&platform)["releases"][0];
         (release["state"] == "staged" && release["runs"] == json!([])).then_some(())
     });
-    let answer = ask(&gateway(&platform), "/flowers/v1").expect_ok();
-    assert_eq!(answer["predictions"], json!([0, 1]), "{answer}");
+    let response = predict(&gateway(&platform), "/flowers/v1").expect_ok();
+    assert_eq!(response["predictions"], json!([0, 1]), "{response}");
 }
 
 /// Kills the process of one replica, as a crash would.
 fn kill_one_replica(platform: &Platform) {
-    let run = shown(platform)["releases"][0]["runs"][0]
+    let run = get_deployment(platform)["releases"][0]["runs"][0]
         .as_str()
         .unwrap()
         .to_owned();
@@ -306,8 +306,8 @@ fn kill_one_replica(platform: &Platform) {
             continue;
         };
         let home = platform.folder().as_os_str().as_encoded_bytes();
-        let holds = |needle: &[u8]| environment.windows(needle.len()).any(|part| part == needle);
-        if holds(marker.as_bytes()) && holds(home) {
+        let contains = |needle: &[u8]| environment.windows(needle.len()).any(|part| part == needle);
+        if contains(marker.as_bytes()) && contains(home) {
             platform_e2e::platform::signal(process, rustix::process::Signal::KILL);
             killed += 1;
         }
@@ -316,7 +316,7 @@ fn kill_one_replica(platform: &Platform) {
 }
 
 #[test]
-fn a_release_goes_on_where_it_was_when_everything_is_killed() {
+fn release_resumes_after_platform_crash() {
     let mut platform = Platform::start();
     train(&platform, "0.97", 0);
     platform
@@ -324,24 +324,24 @@ fn a_release_goes_on_where_it_was_when_everything_is_killed() {
         .expect(0);
     for state in ["validating", "starting"] {
         eventually(state, || {
-            let now = shown(&platform)["releases"][0]["state"]
+            let now = get_deployment(&platform)["releases"][0]["state"]
                 .as_str()?
                 .to_owned();
-            assert_ne!(now, "failed", "{:#}", shown(&platform));
+            assert_ne!(now, "failed", "{:#}", get_deployment(&platform));
             (now == state || now == "serving").then_some(())
         });
         platform.crash_and_restart();
     }
     eventually("it is served all the same", || {
-        (shown(&platform)["releases"][0]["state"] == "serving").then_some(())
+        (get_deployment(&platform)["releases"][0]["state"] == "serving").then_some(())
     });
     assert_eq!(
-        ask(&gateway(&platform), "/flowers").expect_ok()["predictions"],
+        predict(&gateway(&platform), "/flowers").expect_ok()["predictions"],
         json!([0, 1])
     );
 }
 
-const ASK: &str = "
+const DEPLOY_SCRIPT: &str = "
 import json, os
 import engineersofai_platform as platform
 
@@ -350,13 +350,13 @@ print(deployment, deployment.state)
 ";
 
 /// Has a script ask for it.
-fn deploy_by_sdk(platform: &Platform, asked: &Value) -> Finished {
-    let folder = platform.code("script", &[("ask.py", ASK)]);
+fn deploy_by_sdk(platform: &Platform, request: &Value) -> CommandOutput {
+    let folder = platform.code("script", &[("ask.py", DEPLOY_SCRIPT)]);
     python(
         platform,
         &folder,
         "ask.py",
-        &[("ASKED", &asked.to_string())],
+        &[("ASKED", &request.to_string())],
     )
 }
 
@@ -368,14 +368,14 @@ fn high_accuracy_with_recall_zero_does_not_reach_production() {
     rejected.expect(5);
     assert!(rejected.stderr.contains("(recall 0)"), "{rejected:?}");
 
-    let why = "one of the flowers is rare";
+    let reason = "one of the flowers is rare";
     let staged = platform.cli(&[
         "deploy",
         "flowers",
         "--override",
         "metric=auc>=0.8",
         "--reason",
-        why,
+        reason,
     ]);
     staged.expect(0);
     assert!(staged.stderr.contains("(recall 0)"), "{staged:?}");
@@ -386,15 +386,16 @@ fn high_accuracy_with_recall_zero_does_not_reach_production() {
 }
 
 #[test]
-fn guardrails_hold_by_flag_by_api_by_sdk_and_by_a_second_token_of_ones_own() {
+fn guardrails_cannot_be_bypassed_by_cli_api_sdk_or_self_approval() {
     let platform = Platform::start();
     train(&platform, "0.5", 0);
-    let ask_by_wire = |body: &Value| {
+    let deploy_by_http = |body: &Value| {
         let key = body.to_string();
         let http = platform.http();
-        http.change("POST", "/v1/deployments", &key, body).unwrap()
+        http.send_json("POST", "/v1/deployments", &key, body)
+            .unwrap()
     };
-    let why = "this season has fewer flowers to learn from";
+    let reason = "this season has fewer flowers to learn from";
     for (flags, body, code, words) in [
         (
             &["--production"][..],
@@ -403,8 +404,8 @@ fn guardrails_hold_by_flag_by_api_by_sdk_and_by_a_second_token_of_ones_own() {
             "has accuracy 0.5, and needs accuracy>=0.75",
         ),
         (
-            &["--override", "replicas=21", "--reason", why],
-            json!({"overrides": {"replicas": 21}, "reason": why}),
+            &["--override", "replicas=21", "--reason", reason],
+            json!({"overrides": {"replicas": 21}, "reason": reason}),
             5,
             "no release may have more than 20",
         ),
@@ -444,31 +445,31 @@ fn guardrails_hold_by_flag_by_api_by_sdk_and_by_a_second_token_of_ones_own() {
         assert!(finished.stderr.contains(words), "{words:?}: {finished:?}");
         let mut body = body;
         body["model"] = json!("flowers");
-        let reply = ask_by_wire(&body);
+        let reply = deploy_by_http(&body);
         assert!((400..500).contains(&reply.status), "{body}: {reply:?}");
         assert!(reply.text().contains(words), "{words:?}: {reply:?}");
         let by_sdk = deploy_by_sdk(&platform, &body);
         assert_eq!(by_sdk.code, 1, "{body}: {by_sdk:?}");
-        let is_said = by_sdk.stderr.contains("PlatformError") && by_sdk.stderr.contains(words);
-        assert!(is_said, "{words:?}: {by_sdk:?}");
+        let is_reported = by_sdk.stderr.contains("PlatformError") && by_sdk.stderr.contains(words);
+        assert!(is_reported, "{words:?}: {by_sdk:?}");
     }
 
-    let thin = [
+    let override_flags = [
         "--production",
         "--override",
         "metric=accuracy>=0.4",
         "--override",
         "replicas=1",
         "--reason",
-        why,
+        reason,
     ];
-    let asked = platform.cli(&[&["deploy", "flowers"], &thin[..]].concat());
-    asked.expect(0);
+    let requested = platform.cli(&[&["deploy", "flowers"], &override_flags[..]].concat());
+    requested.expect(0);
     assert!(
-        asked
+        requested
             .stderr
             .contains("platform approvals approve flowers/v1"),
-        "{asked:?}"
+        "{requested:?}"
     );
     // Whoever asked may make tokens, and none of them is a second person.
     let secret = |user: &str| {
@@ -488,25 +489,29 @@ fn guardrails_hold_by_flag_by_api_by_sdk_and_by_a_second_token_of_ones_own() {
     };
     for user in ["root", "bob"] {
         let token = secret(user);
-        let said = platform.cli(&["approvals", "approve", "flowers/v1", "--token", &token]);
-        assert_eq!(said.code, 5, "{user}: {said:?}");
+        let output = platform.cli(&["approvals", "approve", "flowers/v1", "--token", &token]);
+        assert_eq!(output.code, 5, "{user}: {output:?}");
         assert!(
-            said.stderr.contains("a second person has to agree"),
-            "{said:?}"
+            output.stderr.contains("a second person has to agree"),
+            "{output:?}"
         );
     }
     let listed = platform.cli(&["approvals", "list"]);
     assert!(listed.expect(0).contains("awaited"), "{listed:?}");
-    assert_eq!(shown(&platform)["releases"][0]["runs"], json!([]));
-    let untried = json!({"model": "flowers", "production": true, "bypass_pipeline": true,
-        "overrides": {"metric": "accuracy>=0.4"}, "reason": why});
-    assert_eq!(ask_by_wire(&untried).status, 409, "the other is not edited");
-    assert_eq!(deploy_by_sdk(&platform, &untried).code, 1);
+    assert_eq!(get_deployment(&platform)["releases"][0]["runs"], json!([]));
+    let bypass_request = json!({"model": "flowers", "production": true, "bypass_pipeline": true,
+        "overrides": {"metric": "accuracy>=0.4"}, "reason": reason});
+    assert_eq!(
+        deploy_by_http(&bypass_request).status,
+        409,
+        "the other is not edited"
+    );
+    assert_eq!(deploy_by_sdk(&platform, &bypass_request).code, 1);
     let stop = ["deployments", "stop", "flowers", "--version", "1", "--yes"];
     platform.cli(&stop).expect(0);
-    let asked = deploy_by_sdk(&platform, &untried);
-    assert_eq!(asked.expect(0), "flowers/v1 awaiting-approval\n");
-    let release = &shown(&platform)["releases"][0];
+    let requested = deploy_by_sdk(&platform, &bypass_request);
+    assert_eq!(requested.expect(0), "flowers/v1 awaiting-approval\n");
+    let release = &get_deployment(&platform)["releases"][0];
     assert_eq!(release["state"], "awaiting-approval", "{release}");
     assert_eq!(release["runs"], json!([]));
 }

@@ -1,7 +1,7 @@
 //! Models of real frameworks, trained small and served whole: what a URL answers is what the model answered
 //! where it was trained. Their packages come from the index, so this is the slowest test of the house.
 
-use crate::nodes::docker::{IMAGE, let_fetch_packages, with_engine};
+use crate::nodes::docker::{IMAGE, allow_package_downloads, start_with_docker};
 use crate::runs::distributed::require_torch;
 use platform_e2e::{Options, Platform, eventually};
 use serde_json::Value;
@@ -101,34 +101,33 @@ for name, asked, answers in [
 "#;
 
 #[test]
-fn a_model_of_each_framework_answers_by_url_as_it_did_where_it_was_trained() {
+fn serves_sklearn_onnx_xgboost_and_lightgbm_models() {
     let files = [("train.py", TRAIN), ("requirements.txt", REQUIREMENTS)];
-    answer_by_url(&start(Vec::new()), &[], &files, 4);
+    assert_served_predictions_match(&start(Vec::new()), &[], &files, 4);
 }
 
 #[test]
-fn a_network_of_pytorch_and_one_of_transformers_answer_by_url_as_they_did_where_they_were_trained()
-{
+fn serves_pytorch_and_transformers_models() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/torch");
     let Some(torch) = require_torch() else {
         return;
     };
     let requirements = format!("{torch}transformers>=5,<6\n");
     // Beside what this machine names already; pip parts them by spaces, uv by commas.
-    let with = |name: &str, between: &str| {
-        let mut places = vec![folder.display().to_string()];
-        places.extend(std::env::var(name).ok().filter(|named| !named.is_empty()));
-        (name.to_owned(), places.join(between))
+    let find_links = |name: &str, separator: &str| {
+        let mut locations = vec![folder.display().to_string()];
+        locations.extend(std::env::var(name).ok().filter(|named| !named.is_empty()));
+        (name.to_owned(), locations.join(separator))
     };
     let platform = start(vec![
-        with("PIP_FIND_LINKS", " "),
-        with("UV_FIND_LINKS", ","),
+        find_links("PIP_FIND_LINKS", " "),
+        find_links("UV_FIND_LINKS", ","),
     ]);
     let files = [
         ("train.py", TRAIN_TORCH),
         ("requirements.txt", &requirements),
     ];
-    answer_by_url(&platform, &[], &files, 2);
+    assert_served_predictions_match(&platform, &[], &files, 2);
 }
 
 /// A network of Keras, computed by TensorFlow.
@@ -157,12 +156,12 @@ print("expected", json.dumps({"name": "any-tensorflow", "answers": answers, "ask
 /// `cargo test --workspace --test platform -- --ignored tensorflow`
 #[test]
 #[ignore = "installs a gigabyte twice, which takes five minutes on two cores"]
-fn a_network_of_tensorflow_answers_by_url_as_it_did_where_it_was_trained() {
+fn serves_tensorflow_model() {
     let files = [
         ("train.py", TRAIN_KERAS),
         ("requirements.txt", "tensorflow-cpu\n"),
     ];
-    answer_by_url(&start(Vec::new()), &[], &files, 1);
+    assert_served_predictions_match(&start(Vec::new()), &[], &files, 1);
 }
 
 /// Three of them, small enough for a test that builds an image for each.
@@ -192,11 +191,11 @@ with platform.training_run(name="iris") as run:
 "#;
 
 #[test]
-fn models_of_three_frameworks_are_served_in_containers_that_the_platform_builds() {
-    let Some(platform) = with_engine() else {
+fn serves_models_in_platform_built_containers() {
+    let Some(platform) = start_with_docker() else {
         return;
     };
-    let_fetch_packages(&platform);
+    allow_package_downloads(&platform);
     let image = format!("image.default={IMAGE}");
     platform
         .cli(&["policy", "set", "--serving", &image])
@@ -208,7 +207,7 @@ fn models_of_three_frameworks_are_served_in_containers_that_the_platform_builds(
             "scikit-learn\nskops\nxgboost-cpu\nlightgbm\n",
         ),
     ];
-    answer_by_url(&platform, &["--image", IMAGE], &files, 3);
+    assert_served_predictions_match(&platform, &["--image", IMAGE], &files, 3);
     let runs = platform.http().get("/v1/runs?limit=100");
     for run in runs["runs"].as_array().unwrap() {
         assert_eq!(run["spec"]["image"], IMAGE, "{run:#}");
@@ -228,10 +227,20 @@ fn start(mut environment: Vec<(String, String)>) -> Platform {
 }
 
 /// Trains in a run that is asked for with `more`, deploys each model that it registers, and asks each what the script asked it.
-fn answer_by_url(platform: &Platform, more: &[&str], files: &[(&str, &str)], models: usize) {
+fn assert_served_predictions_match(
+    platform: &Platform,
+    run_flags: &[&str],
+    files: &[(&str, &str)],
+    models: usize,
+) {
     let folder = platform.code("project", files);
-    let asked = [&["run", "--tag", "team=botany"][..], more, &["train.py"]].concat();
-    let trained = platform.cli_in(&folder, &asked);
+    let arguments = [
+        &["run", "--tag", "team=botany"][..],
+        run_flags,
+        &["train.py"],
+    ]
+    .concat();
+    let trained = platform.cli_in(&folder, &arguments);
     let expected: Vec<Value> = trained
         .expect(0)
         .lines()
@@ -245,10 +254,10 @@ fn answer_by_url(platform: &Platform, more: &[&str], files: &[(&str, &str)], mod
             (platform.http().send("GET", &path, None, b"").ok()?.status == 200).then_some(())
         });
         platform.cli(&["deploy", name, "--production"]).expect(0);
-        let answer = platform
+        let response = platform
             .cli(&["predict", name, &model["asked"].to_string(), "--json"])
             .json();
-        assert_eq!(answer["predictions"], model["answers"], "{name}");
+        assert_eq!(response["predictions"], model["answers"], "{name}");
         platform
             .cli(&["deployments", "stop", name, "--yes"])
             .expect(0);

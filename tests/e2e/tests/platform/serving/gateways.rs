@@ -4,7 +4,7 @@
 use super::deployments::{ROWS, script};
 use platform_e2e::platform::signal;
 use platform_e2e::ports::free_address;
-use platform_e2e::{Cluster, Http, Postgres, eventually, finish};
+use platform_e2e::{Cluster, HttpClient, Postgres, eventually, finish};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use std::process::Child;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, thread};
 
-const CALLERS: usize = 4;
+const CLIENTS: usize = 4;
 
 /// Two gateways, as whoever spreads requests over them knows them: by their health.
 struct Gateways {
@@ -22,12 +22,12 @@ struct Gateways {
 }
 
 fn is_healthy(address: SocketAddr) -> bool {
-    let http = Http {
+    let http = HttpClient {
         address,
         token: None,
     };
-    let answer = http.send("GET", "/healthz", None, b"");
-    answer.is_ok_and(|reply| reply.status == 200)
+    let response = http.send("GET", "/healthz", None, b"");
+    response.is_ok_and(|reply| reply.status == 200)
 }
 
 impl Gateways {
@@ -63,22 +63,27 @@ impl Gateways {
 }
 
 /// Asks until it is over, each time whichever gateway is healthy. Every answer must be right.
-fn ask(addresses: [SocketAddr; 2], token: &str, answered: &AtomicU64, is_over: &AtomicBool) {
-    let mut turn = 0;
-    while !is_over.load(Ordering::Relaxed) {
-        turn += 1;
-        let address = addresses[turn % 2];
+fn send_requests(
+    addresses: [SocketAddr; 2],
+    token: &str,
+    completed: &AtomicU64,
+    done: &AtomicBool,
+) {
+    let mut iteration = 0;
+    while !done.load(Ordering::Relaxed) {
+        iteration += 1;
+        let address = addresses[iteration % 2];
         if !is_healthy(address) {
             continue;
         }
-        let http = Http {
+        let http = HttpClient {
             address,
             token: Some(token.to_owned()),
         };
         let reply = http.send("POST", "/flowers", None, ROWS);
         let reply = reply.unwrap_or_else(|error| panic!("{address}: {error}"));
         assert_eq!(reply.expect_ok()["predictions"], serde_json::json!([0, 1]));
-        answered.fetch_add(1, Ordering::Relaxed);
+        completed.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -98,7 +103,7 @@ fn nodes(cluster: &Cluster) -> Option<Vec<String>> {
 }
 
 #[test]
-fn no_request_fails_while_a_node_is_drained_agents_and_gateways_restart_and_the_leader_dies() {
+fn no_request_fails_during_drain_restarts_and_leader_failover() {
     let Some(server) = Postgres::start() else {
         return;
     };
@@ -120,60 +125,63 @@ fn no_request_fails_while_a_node_is_drained_agents_and_gateways_restart_and_the_
         .cli(&["deploy", "flowers", "--production"])
         .expect(0);
 
-    let (answered, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let (completed, done) = (AtomicU64::new(0), AtomicBool::new(false));
     let (addresses, token) = (gateways.addresses, cluster.token().to_owned());
     thread::scope(|scope| {
-        let callers: Vec<_> = (0..CALLERS)
-            .map(|_| scope.spawn(|| ask(addresses, &token, &answered, &is_over)))
+        let clients: Vec<_> = (0..CLIENTS)
+            .map(|_| scope.spawn(|| send_requests(addresses, &token, &completed, &done)))
             .collect();
-        let befalls = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let goes_on = |what: &str| {
-                let before = answered.load(Ordering::Relaxed);
-                eventually(&format!("{what}: callers are answered"), || {
-                    let now = answered.load(Ordering::Relaxed);
-                    assert!(!callers.iter().any(|caller| caller.is_finished()), "{what}");
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            let assert_progress = |phase: &str| {
+                let before = completed.load(Ordering::Relaxed);
+                eventually(&format!("{phase}: callers are answered"), || {
+                    let now = completed.load(Ordering::Relaxed);
+                    assert!(
+                        !clients.iter().any(|client| client.is_finished()),
+                        "{phase}"
+                    );
                     (now >= before + 20).then_some(())
                 });
                 println!(
-                    "{what}: {} answered so far",
-                    answered.load(Ordering::Relaxed)
+                    "{phase}: {} answered so far",
+                    completed.load(Ordering::Relaxed)
                 );
             };
-            goes_on("nothing happens");
+            assert_progress("nothing happens");
             let mut spread = nodes(&cluster).unwrap();
             spread.sort();
             assert_eq!(spread, ["node-1", "node-2"]);
             cluster.stop_agent(2);
-            goes_on("the agent of one replica is stopped");
+            assert_progress("the agent of one replica is stopped");
             cluster.restart_agent(2, None);
             let drained = spread[0].clone();
-            let why = ["--reason", "its fans are replaced", "--yes"];
-            let drain = [&["nodes", "drain", &drained], &why[..]].concat();
+            let flags = ["--reason", "its fans are replaced", "--yes"];
+            let drain = [&["nodes", "drain", &drained], &flags[..]].concat();
             cluster.cli(&drain).expect(0);
             eventually("its replicas are elsewhere", || {
                 let nodes = nodes(&cluster)?;
                 (nodes.len() == 2 && !nodes.contains(&drained)).then_some(())
             });
-            goes_on("a node was drained");
+            assert_progress("a node was drained");
             cluster.stop_agent(2);
             cluster.restart_agent(2, None);
-            goes_on("the agent of all replicas was restarted");
+            assert_progress("the agent of all replicas was restarted");
             for number in [0, 1] {
                 gateways.restart(&cluster, number);
             }
-            goes_on("both gateways were restarted");
+            assert_progress("both gateways were restarted");
             let leader = cluster.leader();
-            signal(cluster.process(leader).unwrap(), Signal::KILL);
+            signal(cluster.pid(leader).unwrap(), Signal::KILL);
             eventually("another leads", || {
-                let heir = cluster.status()?["leader"].as_u64()?;
-                (heir != leader).then_some(())
+                let new_leader = cluster.status()?["leader"].as_u64()?;
+                (new_leader != leader).then_some(())
             });
-            goes_on("the leader was killed");
+            assert_progress("the leader was killed");
         }));
-        is_over.store(true, Ordering::Relaxed);
-        for caller in callers {
-            caller.join().unwrap();
+        done.store(true, Ordering::Relaxed);
+        for client in clients {
+            client.join().unwrap();
         }
-        befalls.unwrap();
+        outcome.unwrap();
     });
 }

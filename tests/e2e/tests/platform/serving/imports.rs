@@ -1,7 +1,7 @@
 //! A model that was saved without the SDK: imported, loaded by the server's own loader, and compared.
 
 use platform_e2e::platform::finish;
-use platform_e2e::{Http, Platform};
+use platform_e2e::{HttpClient, Platform};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,14 +41,14 @@ fn python(arguments: &[&str], folder: &Path) -> String {
     finish(&mut python).expect(0).to_owned()
 }
 
-fn trained(platform: &Platform) -> PathBuf {
+fn save_model(platform: &Platform) -> PathBuf {
     let folder = platform.code("saved", &[("train.py", TRAIN)]);
     python(&["train.py"], &folder);
     folder
 }
 
 /// The files of a version, as a node lays them out.
-fn fetched(platform: &Platform, version: &Value, name: &str) -> PathBuf {
+fn download_version(platform: &Platform, version: &Value, name: &str) -> PathBuf {
     let folder = platform.folder().join(name);
     for file in version["files"].as_array().expect("files") {
         let path = folder.join(file["path"].as_str().expect("a path"));
@@ -67,39 +67,39 @@ fn fetched(platform: &Platform, version: &Value, name: &str) -> PathBuf {
     folder
 }
 
-fn versions(http: &Http, name: &str) -> Vec<Value> {
+fn versions(http: &HttpClient, name: &str) -> Vec<Value> {
     let model = http.get(&format!("/v1/models/{name}"));
     model["versions"].as_array().cloned().unwrap_or_default()
 }
 
 #[test]
-fn a_folder_becomes_a_version_that_the_server_can_load() {
+fn imported_folder_is_loadable_by_model_server() {
     let platform = Platform::start();
-    let folder = trained(&platform);
+    let folder = save_model(&platform);
     let path = folder.display().to_string();
     let import = ["models", "import", &path, "scales", "--json"];
     let dry = platform.cli(&[&import[..], &["--dry-run"]].concat()).json();
     assert_eq!(dry["framework"], "pickle", "{dry:#}");
     assert_eq!(dry["version"], Value::Null);
-    let known = platform.http().send("GET", "/v1/models/scales", None, b"");
+    let response = platform.http().send("GET", "/v1/models/scales", None, b"");
     assert_eq!(
-        known.expect("an answer").status,
+        response.expect("an answer").status,
         404,
         "a dry run registers nothing"
     );
 
-    let told = platform.cli(&import).json();
+    let imported = platform.cli(&import).json();
     assert_eq!(
-        (&told["version"], &told["files"]),
+        (&imported["version"], &imported["files"]),
         (&json!(1), &json!(2)),
-        "{told:#}"
+        "{imported:#}"
     );
     let version = versions(&platform.http(), "scales").remove(0);
     assert_eq!(
         version["manifest"]["class"], "__main__.Scales",
         "{version:#}"
     );
-    let again = fetched(&platform, &version, "fetched");
+    let again = download_version(&platform, &version, "fetched");
     let loaded = python(
         &["-c", LOAD, &again.display().to_string()],
         platform.folder(),
@@ -108,14 +108,14 @@ fn a_folder_becomes_a_version_that_the_server_can_load() {
 
     // What was fetched has a manifest like the SDK's, which decides.
     let again = again.display().to_string();
-    let told = platform
+    let imported = platform
         .cli(&["models", "import", &again, "scales-again", "--json"])
         .json();
     assert!(
-        told["reason"]
+        imported["reason"]
             .as_str()
-            .is_some_and(|why| why.contains("manifest")),
-        "{told:#}"
+            .is_some_and(|reason| reason.contains("manifest")),
+        "{imported:#}"
     );
     let copy = versions(&platform.http(), "scales-again").remove(0);
     assert_eq!(copy["manifest"]["name"], "scales-again");
@@ -126,9 +126,9 @@ fn a_folder_becomes_a_version_that_the_server_can_load() {
 }
 
 #[test]
-fn versions_are_told_apart_by_what_they_are_made_of_and_how_they_were_trained() {
+fn diff_and_compare_show_differences_between_versions() {
     let platform = Platform::start();
-    let folder = trained(&platform);
+    let folder = save_model(&platform);
     let path = folder.display().to_string();
     let import = ["models", "import", &path, "scales"];
     assert!(platform.cli(&import).expect(0).contains("scales version 1"));
@@ -182,7 +182,7 @@ fn versions_are_told_apart_by_what_they_are_made_of_and_how_they_were_trained() 
 }
 
 #[test]
-fn what_cannot_be_imported_is_refused_before_anything_is_sent() {
+fn invalid_import_is_rejected_before_upload() {
     let platform = Platform::start();
     platform.cli(&["tenants", "create", "blue"]).expect(0);
     let token = [
@@ -190,30 +190,30 @@ fn what_cannot_be_imported_is_refused_before_anything_is_sent() {
     ];
     let token = platform.cli(&token).json();
     let token = token["secret"].as_str().expect("a secret");
-    let folder = trained(&platform);
+    let folder = save_model(&platform);
     let path = folder.display().to_string();
     platform
         .cli(&["models", "import", &path, "scales"])
         .expect(0);
-    let others = platform.cli(&[
+    let denied = platform.cli(&[
         "--token", token, "models", "import", &path, "scales", "--json",
     ]);
-    let others = others.error(3);
+    let denied = denied.error(3);
     assert!(
-        others["hint"]
+        denied["hint"]
             .as_str()
             .is_some_and(|hint| hint.contains("scales-blue")),
-        "{others}"
+        "{denied}"
     );
 
     std::os::unix::fs::symlink("/etc/hostname", folder.join("leaves")).expect("a link");
-    let leaves = platform
+    let symlink_error = platform
         .cli(&["models", "import", &path, "scales", "--json"])
         .error(2);
     assert!(
-        leaves["message"]
+        symlink_error["message"]
             .as_str()
-            .is_some_and(|why| why.contains("leaves the folder"))
+            .is_some_and(|reason| reason.contains("leaves the folder"))
     );
     let code = platform.code("no-model", &[("README.md", "nothing")]);
     let unknown = platform.cli(&["models", "import", &code.display().to_string(), "x"]);

@@ -1,7 +1,7 @@
 //! Models that are made to harm: each is contained to the process that has it, and told of in words.
 
-use super::deployments::{gateway, shown, train_script};
-use platform_e2e::{Http, Platform, Reply, eventually};
+use super::deployments::{gateway, get_deployment, train_script};
+use platform_e2e::{HttpClient, HttpResponse, Platform, eventually};
 use serde_json::json;
 
 /// `BODY` is the class that is registered, whose instances a line of their own makes.
@@ -65,51 +65,53 @@ const LEAKS: &str = "
         return [0 for row in rows]
 ";
 
-fn ask(gateway: &Http, rows: &[u8]) -> Reply {
+fn predict(gateway: &HttpClient, rows: &[u8]) -> HttpResponse {
     gateway.send("POST", "/flowers", None, rows).unwrap()
 }
 
 #[test]
-fn a_hostile_model_harms_nobody_but_the_process_that_has_it() {
+fn malicious_model_affects_only_its_own_process() {
     let platform = Platform::start();
-    let script = |body: &str, within: &str| TRAIN.replace("BODY", body).replace("WITHIN", within);
+    let script = |body: &str, ready_timeout: &str| {
+        TRAIN.replace("BODY", body).replace("WITHIN", ready_timeout)
+    };
     train_script(&platform, 1, &script(CRASHES_ON_ONE_INPUT, "None"));
     platform
         .cli(&["deploy", "flowers", "--production"])
         .expect(0);
     let gateway = gateway(&platform);
     assert_eq!(
-        ask(&gateway, b"[[1.0]]").expect_ok()["predictions"],
+        predict(&gateway, b"[[1.0]]").expect_ok()["predictions"],
         json!([0])
     );
 
-    let crashed = ask(&gateway, b"[[-1.0]]");
-    let told = crashed.json();
-    assert_eq!(crashed.status, 502, "{told}");
-    let message = told["message"].as_str().unwrap();
+    let crashed = predict(&gateway, b"[[-1.0]]");
+    let error = crashed.json();
+    assert_eq!(crashed.status, 502, "{error}");
+    let message = error["message"].as_str().unwrap();
     assert!(message.contains("killed by signal 11"), "{message}");
-    let hint = told["hint"].as_str().unwrap();
+    let hint = error["hint"].as_str().unwrap();
     assert!(hint.contains("the request may be the cause"), "{hint}");
     for _ in 0..20 {
-        ask(&gateway, b"[[1.0]]").expect_ok();
+        predict(&gateway, b"[[1.0]]").expect_ok();
     }
     eventually("a new replica has taken its place", || {
-        let routes = shown(&platform)["releases"][0]["ready"].as_u64()?;
+        let routes = get_deployment(&platform)["releases"][0]["ready"].as_u64()?;
         (routes == 2).then_some(())
     });
 
-    for (version, body, within, words) in [
+    for (version, body, ready_timeout, words) in [
         (2, PICKLE_BOMB, "None", "while it was loaded"),
         (3, LEAKS, "None", "memory grows with each request"),
         (4, NEVER_READY, "3", "the time until the model is ready"),
         (5, ZEROS, "None", "bytes has no method predict"),
     ] {
-        train_script(&platform, version, &script(body, within));
+        train_script(&platform, version, &script(body, ready_timeout));
         let refused = platform.cli(&["deploy", "flowers", "--production"]);
         assert_ne!(refused.code, 0, "{refused:?}");
         assert!(refused.stderr.contains(words), "{refused:?}");
-        let answer = ask(&gateway, b"[[1.0]]").expect_ok();
-        assert_eq!(answer["version"], "1", "{answer}");
+        let response = predict(&gateway, b"[[1.0]]").expect_ok();
+        assert_eq!(response["version"], "1", "{response}");
     }
 
     // Names that lead elsewhere reach no file.

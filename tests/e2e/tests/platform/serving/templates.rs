@@ -6,18 +6,18 @@ use serde_json::Value;
 use std::fs;
 
 #[test]
-fn a_new_project_is_trained_served_and_asked_in_four_commands() {
+fn template_project_trains_deploys_and_predicts_in_four_commands() {
     let platform = Platform::start();
     let parent = platform.folder();
     let create = ["new", "--template", "tabular-classifier", "My Churn"];
     let created = platform.cli_in(parent, &create);
-    let said = created.expect(0);
+    let output = created.expect(0);
     for next in [
         "Created project at",
         "platform run --dev",
         "platform deploy",
     ] {
-        assert!(said.contains(next), "{said}");
+        assert!(output.contains(next), "{output}");
     }
     let folder = parent.join("My Churn");
     let record = fs::read_to_string(folder.join(".platform.json")).expect("a record");
@@ -33,12 +33,12 @@ fn a_new_project_is_trained_served_and_asked_in_four_commands() {
     trained.expect(0);
     let deployed = platform.cli_in(&folder, &["deploy"]);
     assert!(deployed.expect(0).contains("my-churn/v1"), "{deployed:?}");
-    let mut ask = platform.command(&["predict", "my-churn", "--version", "1", "--json"]);
-    let answer: Value = finish(ask.current_dir(&folder)).json();
+    let mut predict = platform.command(&["predict", "my-churn", "--version", "1", "--json"]);
+    let response: Value = finish(predict.current_dir(&folder)).json();
     assert_eq!(
-        answer["predictions"].as_array().map(Vec::len),
+        response["predictions"].as_array().map(Vec::len),
         Some(3),
-        "{answer}"
+        "{response}"
     );
 
     let label = [
@@ -54,8 +54,8 @@ fn a_new_project_is_trained_served_and_asked_in_four_commands() {
     assert!(measured["accuracy"].as_f64() > Some(0.75), "{measured}");
 
     // Whoever is led through the steps is not asked for those that are done.
-    let led = platform.cli_in(parent, &["start", "My Churn"]);
-    assert!(led.expect(0).contains("predictions"), "{led:?}");
-    assert!(!led.stderr.contains("3 of 4"), "{led:?}");
-    assert!(led.stderr.contains("4 of 4"), "{led:?}");
+    let guided = platform.cli_in(parent, &["start", "My Churn"]);
+    assert!(guided.expect(0).contains("predictions"), "{guided:?}");
+    assert!(!guided.stderr.contains("3 of 4"), "{guided:?}");
+    assert!(guided.stderr.contains("4 of 4"), "{guided:?}");
 }

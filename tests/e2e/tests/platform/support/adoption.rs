@@ -11,14 +11,14 @@ const SCRIPT: &str = "import engineersofai_platform as platform\n\
                       with platform.training_run(name='train') as run:\n    run.log_metrics({'loss': 0.5})\n";
 
 #[test]
-fn the_report_counts_real_use_and_shows_names_to_the_platform_team_alone() {
+fn adoption_report_counts_usage_and_hides_names_from_members() {
     let mut platform = Platform::start();
     let folder = platform.code("team", &[("people.csv", PEOPLE), ("train.py", SCRIPT)]);
-    let tried = platform.cli_in(
+    let dry_run = platform.cli_in(
         &folder,
         &["people", "import", "people.csv", "--dry-run", "--json"],
     );
-    assert_eq!(tried.json()["added"], json!(["eng-01", "eng-02"]));
+    assert_eq!(dry_run.json()["added"], json!(["eng-01", "eng-02"]));
     assert_eq!(
         platform.cli(&["people", "list", "--json"]).json()["people"],
         json!([])

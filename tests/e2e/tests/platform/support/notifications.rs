@@ -37,8 +37,8 @@ impl Receiver {
     }
 
     /// Sets how it answers: a status, or `never`.
-    fn answer(&self, how: &str) {
-        fs::write(self.folder.join("answer.new"), how).unwrap();
+    fn set_response(&self, response: &str) {
+        fs::write(self.folder.join("answer.new"), response).unwrap();
         fs::rename(self.folder.join("answer.new"), self.folder.join("answer")).unwrap();
     }
 
@@ -57,19 +57,19 @@ impl Drop for Receiver {
     }
 }
 
-fn words(line: &str) -> Vec<&str> {
+fn split_arguments(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
 #[test]
-fn notifications_survive_a_dead_endpoint_and_a_killed_leader_in_order_and_repeats_are_identical() {
+fn delivery_stays_ordered_across_endpoint_failure_and_leader_crash() {
     let mut cluster = Cluster::start(3);
     let receiver = Receiver::start(cluster.folder(), "http", SECRET);
     let url = format!("http://127.0.0.1:{}/hooks/t0ken", receiver.port());
     let key_file = cluster.folder().join("hook.key");
     fs::write(&key_file, format!("{SECRET}\r\n")).unwrap();
     let administrator = cluster.administrator();
-    let cli = |line: &str| administrator.cli(&words(line));
+    let cli = |line: &str| administrator.cli(&split_arguments(line));
     let add = format!(
         "notifications add hook --webhook {url} --secret-file {}",
         key_file.display()
@@ -81,7 +81,7 @@ fn notifications_survive_a_dead_endpoint_and_a_killed_leader_in_order_and_repeat
     );
     cli("notifications allow 127.0.0.1").expect(0);
     cli(&add).expect(0);
-    let end_a_run = || {
+    let submit_and_stop_run = || {
         let submitted = cli("run --detach --json --tag team=nlp --gpus 0 -- true").json();
         let run = submitted["run"]["id"].as_str().unwrap().to_owned();
         cli(&format!("stop {run}")).expect(0);
@@ -95,13 +95,13 @@ fn notifications_survive_a_dead_endpoint_and_a_killed_leader_in_order_and_repeat
         })
     };
 
-    receiver.answer("503");
-    let mut runs = vec![end_a_run()];
+    receiver.set_response("503");
+    let mut runs = vec![submit_and_stop_run()];
     let error = channel("failing")["error"].to_string();
     assert!(error.contains("answered 503"), "{error}");
     // The leader dies after the receiver has the message and before it learns of that.
-    receiver.answer("never");
-    runs.extend([end_a_run(), end_a_run()]);
+    receiver.set_response("never");
+    runs.extend([submit_and_stop_run(), submit_and_stop_run()]);
     eventually("a request waits for its answer", || {
         receiver
             .received()
@@ -109,10 +109,10 @@ fn notifications_survive_a_dead_endpoint_and_a_killed_leader_in_order_and_repeat
             .find(|one| one["answer"] == "never")
     });
     let leader = cluster.leader();
-    receiver.answer("200");
+    receiver.set_response("200");
     cluster.kill(leader);
     assert_ne!(cluster.leader(), leader);
-    runs.push(end_a_run());
+    runs.push(submit_and_stop_run());
     channel("idle");
 
     let mut received = receiver.received();
@@ -121,9 +121,9 @@ fn notifications_survive_a_dead_endpoint_and_a_killed_leader_in_order_and_repeat
         "{received:#?}"
     );
     let first = received.iter().filter(|one| one["id"] == received[0]["id"]);
-    let mut answers: Vec<_> = first.map(|one| one["answer"].as_str().unwrap()).collect();
-    answers.dedup();
-    assert_eq!(answers, ["503", "never", "200"]);
+    let mut responses: Vec<_> = first.map(|one| one["answer"].as_str().unwrap()).collect();
+    responses.dedup();
+    assert_eq!(responses, ["503", "never", "200"]);
     received.dedup_by(|one, other| one["id"] == other["id"] && one["body"] == other["body"]);
     let mut subjects = Vec::new();
     for request in &received {
@@ -154,19 +154,19 @@ fn make_certificate(folder: &Path) {
         -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE -keyout server.key -out server.pem";
     finish(
         Command::new("openssl")
-            .args(words(arguments))
+            .args(split_arguments(arguments))
             .current_dir(folder),
     )
     .expect(0);
 }
 
 #[test]
-fn a_run_that_fails_is_told_by_mail_and_chat_over_tls_and_no_secret_is_shown_or_stored() {
+fn notifies_by_email_and_chat_over_tls_without_leaking_secrets() {
     let mut platform = Platform::prepare(Options::default());
     let folder = platform.folder().to_owned();
     let install = "-m pip install --quiet --no-cache-dir --no-compile --target packages aiosmtpd";
     let mut python = Command::new("python3");
-    finish(python.args(words(install)).current_dir(&folder)).expect(0);
+    finish(python.args(split_arguments(install)).current_dir(&folder)).expect(0);
     make_certificate(&folder);
     let (mailbox, chat) = (
         Receiver::start(&folder, "smtp", PASSWORD),
@@ -174,11 +174,11 @@ fn a_run_that_fails_is_told_by_mail_and_chat_over_tls_and_no_secret_is_shown_or_
     );
     platform.set_environment(&[("SSL_CERT_FILE", folder.join("server.pem").to_str().unwrap())]);
     platform.launch();
-    platform.ready();
-    let cli = |line: &str| platform.cli(&words(line));
+    platform.wait_until_ready();
+    let cli = |line: &str| platform.cli(&split_arguments(line));
     let with_input = |line: &str, input: &str| {
         fs::write(folder.join("input"), format!("{input}\n")).unwrap();
-        let mut command = platform.command(&words(line));
+        let mut command = platform.command(&split_arguments(line));
         let output = command
             .stdin(fs::File::open(folder.join("input")).unwrap())
             .output()

@@ -2,7 +2,7 @@
 
 use crate::serving::deployments::script;
 use platform_e2e::platform::finish;
-use platform_e2e::{Finished, Platform, eventually};
+use platform_e2e::{CommandOutput, Platform, eventually};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -41,7 +41,7 @@ impl<'a> User<'a> {
         command
     }
 
-    fn cli(&self, line: &str) -> Finished {
+    fn cli(&self, line: &str) -> CommandOutput {
         finish(&mut self.command(line))
     }
 
@@ -61,17 +61,17 @@ impl<'a> User<'a> {
     }
 }
 
-fn admin(platform: &Platform, line: &str) -> Finished {
+fn admin(platform: &Platform, line: &str) -> CommandOutput {
     platform.cli(&line.split(' ').collect::<Vec<_>>())
 }
 
-fn cluster(platform: &Platform, cause: &str) -> Option<Value> {
+fn friction_cluster(platform: &Platform, cause: &str) -> Option<Value> {
     let report = platform.http().get("/v1/friction?since_us=0");
     let mut clusters = report["clusters"].as_array()?.iter();
     clusters.find(|cluster| cluster["cause"] == cause).cloned()
 }
 
-fn audited(platform: &Platform, action: &str, subject: &str) {
+fn wait_for_audit_entry(platform: &Platform, action: &str, subject: &str) {
     eventually(&format!("the audit log has {action} of {subject}"), || {
         let page = platform
             .http()
@@ -81,7 +81,7 @@ fn audited(platform: &Platform, action: &str, subject: &str) {
 }
 
 #[test]
-fn friction_is_counted_by_cause_without_the_users_words() {
+fn friction_is_counted_by_cause_without_recording_user_input() {
     let platform = Platform::start();
     admin(
         &platform,
@@ -106,7 +106,7 @@ fn friction_is_counted_by_cause_without_the_users_words() {
     ben.send_events();
 
     let tags = eventually("what ana did next is known", || {
-        cluster(&platform, "team-tag").filter(|cluster| cluster["median_us"].is_u64())
+        friction_cluster(&platform, "team-tag").filter(|cluster| cluster["median_us"].is_u64())
     });
     assert_eq!(
         tags["commands"],
@@ -120,7 +120,7 @@ fn friction_is_counted_by_cause_without_the_users_words() {
         "no-answer-in-docs",
         "first-run-script",
     ] {
-        let found = eventually(cause, || cluster(&platform, cause));
+        let found = eventually(cause, || friction_cluster(&platform, cause));
         assert_eq!(
             (&found["people"], &found["times"]),
             (&json!(["ana"]), &json!(1)),
@@ -143,18 +143,20 @@ fn friction_is_counted_by_cause_without_the_users_words() {
             .status,
         403
     );
-    let refused = eventually("the refusal is counted", || cluster(&platform, "forbidden"));
+    let refused = eventually("the refusal is counted", || {
+        friction_cluster(&platform, "forbidden")
+    });
     assert_eq!(refused["commands"][0]["name"], "GET /v1/friction");
 
     admin(&platform, "friction off").expect(0);
     ben.cli("runs show run-99").expect(4);
     ben.send_events();
-    assert_eq!(cluster(&platform, "not-found"), None);
-    audited(&platform, "friction.off", "friction");
+    assert_eq!(friction_cluster(&platform, "not-found"), None);
+    wait_for_audit_entry(&platform, "friction.off", "friction");
 }
 
 #[test]
-fn the_team_sees_a_request_with_its_run_and_nobody_else_does() {
+fn help_request_is_visible_only_to_author_and_platform_team() {
     let platform = Platform::start();
     admin(&platform, "tenants create vision").expect(0);
     let (ana, max) = (
@@ -171,7 +173,7 @@ fn the_team_sees_a_request_with_its_run_and_nobody_else_does() {
     assert_eq!(request["run"]["log"], log.join("\n"));
     assert_eq!(request["run"]["explanation"]["state"], "succeeded");
     assert_eq!(request["question"], "is this right");
-    audited(&platform, "notification.queue", "help/1");
+    wait_for_audit_entry(&platform, "notification.queue", "help/1");
     max.cli("help show 1").expect(4);
     assert_eq!(max.cli("help list --json").json()["requests"], json!([]));
 
@@ -185,11 +187,11 @@ fn the_team_sees_a_request_with_its_run_and_nobody_else_does() {
         admin(&platform, "help list --json").json()["requests"],
         json!([])
     );
-    audited(&platform, "help.close", "request-1");
+    wait_for_audit_entry(&platform, "help.close", "request-1");
 }
 
 #[test]
-fn a_newcomer_gets_a_buddy_who_is_told_when_the_first_deployment_fails() {
+fn buddy_is_notified_when_first_deployment_fails() {
     let platform = Platform::start();
     let [ana, _ben] = ["ana", "ben"].map(|name| User::new(&platform, name, "default"));
     admin(&platform, "people buddy bne --volunteer").expect(4);
@@ -211,7 +213,7 @@ fn a_newcomer_gets_a_buddy_who_is_told_when_the_first_deployment_fails() {
         (ana.cli("models show flowers").code == 0).then_some(())
     });
     ana.cli("deploy flowers").expect(1);
-    audited(&platform, "notification.queue", "first-deployment/ana/ben");
+    wait_for_audit_entry(&platform, "notification.queue", "first-deployment/ana/ben");
 
     let left = admin(&platform, "people buddy ben --withdraw --json").json();
     assert_eq!(
@@ -221,7 +223,7 @@ fn a_newcomer_gets_a_buddy_who_is_told_when_the_first_deployment_fails() {
 }
 
 #[test]
-fn the_next_event_is_announced_once_a_week_in_each_place() {
+fn next_event_is_announced_weekly_in_cli_and_console() {
     let mut platform = Platform::start();
     admin(&platform, "policy set --time-zone Asia/Tokyo").expect(0);
     admin(
@@ -258,7 +260,7 @@ fn the_next_event_is_announced_once_a_week_in_each_place() {
     platform.crash_and_restart();
     assert!(!run(&platform, "--detach").contains("Questions"));
     let in_console = |key| {
-        let reply = platform.http().change(
+        let reply = platform.http().send_json(
             "POST",
             "/v1/calendar/notice",
             key,
@@ -275,5 +277,5 @@ fn the_next_event_is_announced_once_a_week_in_each_place() {
         (&events[0]["entry"]["title"], &events[1]),
         (&json!("Later"), &Value::Null)
     );
-    audited(&platform, "calendar.remove", "event-2");
+    wait_for_audit_entry(&platform, "calendar.remove", "event-2");
 }

@@ -24,7 +24,7 @@ with mlflow.start_run(run_name="double") as run:
 "#;
 
 #[test]
-fn a_script_of_mlflow_runs_as_it_is_and_its_model_is_served() {
+fn unmodified_mlflow_script_runs_and_its_model_is_served() {
     let platform = Platform::start();
     let folder = platform.folder().join("project");
     fs::create_dir(&folder).expect("a folder");
@@ -42,21 +42,21 @@ fn a_script_of_mlflow_runs_as_it_is_and_its_model_is_served() {
     ];
     let found = platform.cli(&find);
     assert!(found.expect(0).contains("0.05"), "{found:?}");
-    let drawn = platform.cli(&["runs", "plot", "run-1", "loss"]);
+    let plot = platform.cli(&["runs", "plot", "run-1", "loss"]);
     assert!(
-        drawn.expect(0).contains("last 0.05, least 0.05, most 1"),
-        "{drawn:?}"
+        plot.expect(0).contains("last 0.05, least 0.05, most 1"),
+        "{plot:?}"
     );
     let unknown = platform.cli(&["runs", "plot", "run-1", "lost"]);
     assert!(unknown.stderr.contains("loss"), "{unknown:?}");
     let shown: Value = platform.cli(&["runs", "show", "run-1", "--json"]).json();
-    let kept = shown["tracked"]["artifacts"].to_string();
-    assert!(kept.contains("notes/end.txt"), "{kept}");
+    let artifacts = shown["tracked"]["artifacts"].to_string();
+    assert!(artifacts.contains("notes/end.txt"), "{artifacts}");
 
     platform.cli(&["deploy", "double"]).expect(0);
     let rows = r#"[{"x": 21}]"#;
-    let answer: Value = platform
+    let response: Value = platform
         .cli(&["predict", "double", "--version", "1", rows, "--json"])
         .json();
-    assert_eq!(answer["predictions"][0], 42, "{answer}");
+    assert_eq!(response["predictions"][0], 42, "{response}");
 }

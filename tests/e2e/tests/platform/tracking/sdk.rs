@@ -1,7 +1,7 @@
 //! The SDK outside the platform: against the server, without one, and the seed snippet as it stands.
 
 use platform_e2e::platform::finish;
-use platform_e2e::{Finished, Options, Platform, eventually};
+use platform_e2e::{CommandOutput, Options, Platform, eventually};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,7 +16,7 @@ pub fn python(
     folder: &Path,
     script: &str,
     environment: &[(&str, &str)],
-) -> Finished {
+) -> CommandOutput {
     let mut command = Command::new("python3");
     command
         .arg(script)
@@ -34,14 +34,14 @@ pub fn python(
     finish(command.envs(environment.iter().copied()))
 }
 
-fn tracked(platform: &Platform) -> Vec<Value> {
+fn tracked_runs(platform: &Platform) -> Vec<Value> {
     platform.http().get("/v1/tracking")["runs"]
         .as_array()
         .unwrap()
         .clone()
 }
 
-const LOGS: &str = r#"
+const LOGGING_SCRIPT: &str = r#"
 import engineersofai_platform as platform
 with platform.training_run(name="laptop", tags={"team": "nlp"}) as run:
     for step in range(50):
@@ -51,27 +51,27 @@ print("version", version.version)
 "#;
 
 #[test]
-fn a_script_on_a_laptop_logs_to_the_server_it_is_told_of() {
+fn local_script_logs_to_configured_server() {
     let platform = Platform::start();
-    let folder = platform.code("laptop", &[("train.py", LOGS)]);
+    let folder = platform.code("laptop", &[("train.py", LOGGING_SCRIPT)]);
     let created = platform
         .cli(&["tokens", "create", "--user", "ada", "--json"])
         .json();
     let token = created["secret"].as_str().unwrap();
     let url = platform.url();
-    let elsewhere = platform.folder().join("elsewhere").display().to_string();
-    let ran = python(
+    let other_home = platform.folder().join("elsewhere").display().to_string();
+    let output = python(
         &platform,
         &folder,
         "train.py",
         &[
             ("PLATFORM_URL", &url),
             ("PLATFORM_TOKEN", token),
-            ("PLATFORM_HOME", &elsewhere),
+            ("PLATFORM_HOME", &other_home),
         ],
     );
-    assert!(ran.expect(0).contains("version 1"), "{ran:?}");
-    let runs = tracked(&platform);
+    assert!(output.expect(0).contains("version 1"), "{output:?}");
+    let runs = tracked_runs(&platform);
     assert_eq!(runs.len(), 1);
     assert_eq!(
         (runs[0]["name"].as_str(), runs[0]["user"].as_str()),
@@ -92,21 +92,21 @@ fn a_script_on_a_laptop_logs_to_the_server_it_is_told_of() {
 }
 
 #[test]
-fn what_is_logged_without_a_server_is_sent_later_by_sync() {
+fn sync_uploads_runs_logged_offline() {
     let mut platform = Platform::prepare(Options::default());
-    let folder = platform.code("laptop", &[("train.py", LOGS)]);
-    let ran = python(&platform, &folder, "train.py", &[]);
-    ran.expect(0);
+    let folder = platform.code("laptop", &[("train.py", LOGGING_SCRIPT)]);
+    let output = python(&platform, &folder, "train.py", &[]);
+    output.expect(0);
     let before = platform.cli(&["sync", "--dry-run"]);
     assert_ne!(before.code, 101, "{before:?}");
     platform.launch();
-    platform.ready();
-    assert_eq!(tracked(&platform).len(), 0);
+    platform.wait_until_ready();
+    assert_eq!(tracked_runs(&platform).len(), 0);
     let dry = platform.cli(&["sync", "--dry-run"]);
     dry.expect(0);
-    assert_eq!(tracked(&platform).len(), 0, "a dry run sends nothing");
+    assert_eq!(tracked_runs(&platform).len(), 0, "a dry run sends nothing");
     platform.cli(&["sync"]).expect(0);
-    let runs = tracked(&platform);
+    let runs = tracked_runs(&platform);
     assert_eq!(runs.len(), 1, "{runs:#?}");
     let path = format!("/v1/tracking/{}", runs[0]["run"].as_str().unwrap());
     assert_eq!(platform.http().get(&path)["metrics"]["loss"]["count"], 50);
@@ -134,7 +134,7 @@ fn python_and_rust_send_the_same_records() {
 }
 
 #[test]
-fn a_server_that_dies_in_the_middle_loses_nothing_and_blocks_nothing() {
+fn server_crash_neither_blocks_script_nor_loses_metrics() {
     let mut platform = Platform::start();
     let go = platform.folder().join("go");
     let begun = platform.folder().join("begun");
@@ -174,13 +174,13 @@ with platform.training_run(name="survivor") as run:
         platform.kill();
         std::fs::write(&go, "").unwrap();
         // The server stays down until the script has ended, so no call can have waited for it.
-        let ran = running.join().unwrap();
-        assert!(ran.expect(0).contains("logged"), "{ran:?}");
+        let output = running.join().unwrap();
+        assert!(output.expect(0).contains("logged"), "{output:?}");
         platform.launch();
-        platform.ready();
+        platform.wait_until_ready();
     });
     platform.cli(&["sync"]).expect(0);
-    let runs = tracked(&platform);
+    let runs = tracked_runs(&platform);
     assert_eq!(runs.len(), 1);
     let path = format!(
         "/v1/tracking/{}/metrics?key=loss&max_points=1000",
@@ -194,7 +194,7 @@ with platform.training_run(name="survivor") as run:
 }
 
 /// The snippet of the product's page, character for character; around it only what it takes as given.
-const SEED: &str = r#"import engineersofai_platform as platform
+const PRODUCT_EXAMPLE: &str = r#"import engineersofai_platform as platform
 
 with platform.training_run(
     name="bert-finetuning",
@@ -207,7 +207,7 @@ with platform.training_run(
 
 /// A stand-in `train_bert` that trains a real small model: a perceptron on a linearly separable set,
 /// marked as picklable the way a user's own class is.
-const BEFORE: &str = r#"
+const EXAMPLE_PRELUDE: &str = r#"
 import random
 import engineersofai_platform
 
@@ -237,9 +237,9 @@ config = {"seed": 7, "epochs": 50}
 "#;
 
 #[test]
-fn the_seed_snippet_runs_verbatim_on_the_platform_and_on_a_laptop() {
+fn product_example_runs_verbatim_on_platform_and_locally() {
     let platform = Platform::start();
-    let script = format!("{BEFORE}\n{SEED}");
+    let script = format!("{EXAMPLE_PRELUDE}\n{PRODUCT_EXAMPLE}");
     let folder = platform.code("seed", &[("train.py", &script)]);
     platform
         .cli_in(&folder, &["run", "--tag", "team=nlp", "train.py"])
@@ -285,7 +285,7 @@ with platform.training_run() as run:
 "#;
 
 #[test]
-fn a_run_that_is_stopped_saves_first_and_ends_once_it_has() {
+fn stopped_run_checkpoints_before_sigterm() {
     let platform = Platform::start();
     let spec = json!({
         "name": "train", "command": ["python3", "-c", SAVES_BEFORE_STOP], "tags": {"team": "nlp"},

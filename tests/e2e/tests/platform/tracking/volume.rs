@@ -7,7 +7,7 @@ use serde_json::json;
 use std::time::Duration;
 
 /// `PLATFORM_E2E_POINTS=10000000` is the full size of the promise; the default keeps a test run short.
-fn how_many() -> u64 {
+fn point_count() -> u64 {
     std::env::var("PLATFORM_E2E_POINTS")
         .ok()
         .and_then(|text| text.parse().ok())
@@ -15,7 +15,7 @@ fn how_many() -> u64 {
 }
 
 #[test]
-fn a_flood_of_points_arrives_complete_and_in_order() {
+fn high_volume_metrics_arrive_complete_and_in_order() {
     let platform = Platform::start();
     let script = r#"
 import sys
@@ -25,7 +25,7 @@ with platform.training_run(system_metrics_seconds=0) as run:
         run.log_metrics({"loss": step * 0.5}, step=step)
 print("logged")
 "#;
-    let count = how_many();
+    let count = point_count();
     let folder = platform.code("flood", &[("flood.py", script)]);
     let logged = platform.cli_in(
         &folder,
@@ -48,7 +48,7 @@ print("logged")
     let shown = points(&series);
     assert!(shown.len() <= 1000 && shown.len() > 100, "{}", shown.len());
     assert!(
-        shown.windows(2).all(|two| two[0].0 < two[1].0),
+        shown.windows(2).all(|pair| pair[0].0 < pair[1].0),
         "in the order logged"
     );
     assert!(
@@ -60,7 +60,7 @@ print("logged")
 }
 
 #[test]
-fn nan_and_infinities_are_kept_and_bad_values_never_stop_training() {
+fn non_finite_metrics_are_stored_and_invalid_ones_do_not_raise() {
     let platform = Platform::start();
     let script = r#"
 import engineersofai_platform as platform

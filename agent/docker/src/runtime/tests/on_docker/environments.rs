@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 /// Says where it runs, and of what it knows the version.
-const LOOK: &str = "import os, sys\n\
+const INSPECT_SCRIPT: &str = "import os, sys\n\
     print(sys.prefix, os.environ['MINE'], os.getcwd())\n\
     print(sorted(name for name in os.environ if name.startswith('PIP_')))\n\
     bill = open(sys.prefix + '/bill-of-materials.cdx.json').read()\n\
@@ -15,7 +15,7 @@ const LOOK: &str = "import os, sys\n\
 impl Node {
     /// An attempt that has its package already, with requirements of its own.
     fn requiring(&self, run: u64, requirements: &str) -> Attempt {
-        let mut attempt = self.attempt(run, PYTHON, &["python", "-c", LOOK]);
+        let mut attempt = self.attempt(run, PYTHON, &["python", "-c", INSPECT_SCRIPT]);
         attempt.assignment.workload.requirements_path = "requirements.txt".to_owned();
         let list = serde_json::json!({"files": [{
             "path": "requirements.txt",
@@ -27,18 +27,18 @@ impl Node {
     }
 
     /// Prepares it, and says what was told on the way.
-    async fn told(&self, attempt: &Arc<Attempt>) -> Result<Vec<String>, LaunchFailure> {
+    async fn prepare_logged(&self, attempt: &Arc<Attempt>) -> Result<Vec<String>, LaunchFailure> {
         let (sender, mut progress) = mpsc::unbounded_channel();
         let progressing = Progress::new(attempt.key(), sender);
         let preparing = Arc::clone(&self.runtime).prepare(Arc::clone(attempt), progressing);
         preparing.await?;
-        let mut told = Vec::new();
+        let mut messages = Vec::new();
         while let Some(event) = progress.recv().await {
             if let Observation::Progress { detail } = event.observation {
-                told.push(detail);
+                messages.push(detail);
             }
         }
-        Ok(told)
+        Ok(messages)
     }
 
     fn image_of(&self, attempt: &Attempt) -> String {
@@ -48,12 +48,12 @@ impl Node {
     /// With the containers that were made of them.
     async fn remove_images(&self, images: &[String]) {
         for name in self.containers().await {
-            self.runtime.shared.engine.remove(&name).await.unwrap();
+            self.runtime.shared.daemon.remove(&name).await.unwrap();
         }
         for image in images {
             self.runtime
                 .shared
-                .engine
+                .daemon
                 .remove_image(image)
                 .await
                 .unwrap();
@@ -61,14 +61,14 @@ impl Node {
     }
 
     /// Comments alone, which no other test has: an image is built for them, and nothing is fetched.
-    fn nothing(&self) -> String {
+    fn empty_requirements(&self) -> String {
         format!("# {}\n", self.folder.path().display())
     }
 }
 
-fn builds(told: &[String]) -> usize {
+fn builds(messages: &[String]) -> usize {
     let builds = |line: &&String| line.starts_with("installing requirements");
-    told.iter().filter(builds).count()
+    messages.iter().filter(builds).count()
 }
 
 /// Into the node's cache, as if it had been fetched.
@@ -80,15 +80,16 @@ fn store(node: &Node, content: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_runs_that_require_the_same_share_one_image_that_is_built_once() {
+async fn identical_requirements_share_one_image_build() {
     let Some(mut node) = Node::open().await else {
         return;
     };
-    let text = node.nothing();
+    let text = node.empty_requirements();
     let [one, other] = [1, 2].map(|run| Arc::new(node.requiring(run, &text)));
-    let (told, told_too) = tokio::join!(node.told(&one), node.told(&other));
-    let told = [told.unwrap(), told_too.unwrap()].concat();
-    assert_eq!(builds(&told), 1, "{told:?}");
+    let (messages, other_messages) =
+        tokio::join!(node.prepare_logged(&one), node.prepare_logged(&other));
+    let messages = [messages.unwrap(), other_messages.unwrap()].concat();
+    assert_eq!(builds(&messages), 1, "{messages:?}");
     let image = node.image_of(&one);
     assert_eq!(image, node.image_of(&other));
 
@@ -106,14 +107,14 @@ async fn two_runs_that_require_the_same_share_one_image_that_is_built_once() {
         "{log}"
     );
 
-    let client = node.runtime.shared.engine.client();
-    let about = client.inspect_image(&image).await.unwrap().config.unwrap();
-    let labels = about.labels.unwrap();
+    let client = node.runtime.shared.daemon.client();
+    let config = client.inspect_image(&image).await.unwrap().config.unwrap();
+    let labels = config.labels.unwrap();
     assert_eq!(labels["org.opencontainers.image.base.name"], PYTHON);
     assert!(image.ends_with(&labels["org.opencontainers.image.version"]));
-    assert_eq!(about.user.as_deref(), Some("65534:65534"));
+    assert_eq!(config.user.as_deref(), Some("65534:65534"));
     // The images in which pip ran know what it was told.
-    let installers = format!("platform.installer={}", node.runtime.shared.place.agent);
+    let installers = format!("platform.installer={}", node.runtime.shared.owner.agent);
     let filters = std::collections::HashMap::from([("label", vec![installers])]);
     let options = bollard::query_parameters::ListImagesOptionsBuilder::default()
         .all(true)
@@ -125,7 +126,7 @@ async fn two_runs_that_require_the_same_share_one_image_that_is_built_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_run_installs_itself_it_can_use_at_once() {
+async fn package_installed_at_run_time_is_importable_immediately() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -139,13 +140,13 @@ async fn what_a_run_installs_itself_it_can_use_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_installed_has_no_more_memory_than_its_run() {
+async fn installer_has_memory_limit_of_run() {
     let Some(node) = Node::open().await else {
         return;
     };
-    let mut small = node.requiring(1, &node.nothing());
+    let mut small = node.requiring(1, &node.empty_requirements());
     small.assignment.memory_mib = 32;
-    let failure = node.told(&Arc::new(small)).await.unwrap_err();
+    let failure = node.prepare_logged(&Arc::new(small)).await.unwrap_err();
     assert!(
         !failure.node_fault && failure.message.contains("--memory"),
         "{failure}"
@@ -154,7 +155,7 @@ async fn what_is_installed_has_no_more_memory_than_its_run() {
 }
 
 /// An image made of that with Python by these instructions.
-fn made(name: &str, instructions: &str) -> String {
+fn build_image(name: &str, instructions: &str) -> String {
     let image = format!("platform-test/{name}:{}", std::process::id());
     let dockerfile = format!("FROM {PYTHON}\n{instructions}");
     let build = r#"printf %s "$1" | docker build --quiet --network none --tag "$0" -"#;
@@ -166,18 +167,18 @@ fn made(name: &str, instructions: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_an_image_has_run_while_packages_are_installed_can_make_nobody_root() {
+async fn installer_cannot_gain_privileges() {
     let Some(node) = Node::open().await else {
         return;
     };
     // Python itself runs this before all else.
-    let tell =
+    let setup =
         "mkdir /own && echo \"print(open('/proc/self/status').read())\" > /own/sitecustomize.py";
-    let image = made("telling", &format!("ENV PYTHONPATH=/own\nRUN {tell}\n"));
-    let mut attempt = node.requiring(1, &node.nothing());
+    let image = build_image("telling", &format!("ENV PYTHONPATH=/own\nRUN {setup}\n"));
+    let mut attempt = node.requiring(1, &node.empty_requirements());
     attempt.assignment.workload.image.clone_from(&image);
     let attempt = Arc::new(attempt);
-    node.told(&attempt).await.unwrap();
+    node.prepare_logged(&attempt).await.unwrap();
     let log = log_of(&attempt);
     for right in [
         "Uid:\t65534\t",
@@ -191,14 +192,14 @@ async fn whatever_an_image_has_run_while_packages_are_installed_can_make_nobody_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_an_image_that_has_commands_for_every_build_nothing_is_installed() {
+async fn rejects_installation_on_image_with_onbuild() {
     let Some(node) = Node::open().await else {
         return;
     };
-    let image = made("commanding", "ONBUILD RUN id\n");
-    let mut attempt = node.requiring(1, &node.nothing());
+    let image = build_image("commanding", "ONBUILD RUN id\n");
+    let mut attempt = node.requiring(1, &node.empty_requirements());
     attempt.assignment.workload.image.clone_from(&image);
-    let failure = node.told(&Arc::new(attempt)).await.unwrap_err();
+    let failure = node.prepare_logged(&Arc::new(attempt)).await.unwrap_err();
     node.remove_images(&[image]).await;
     assert!(
         !failure.node_fault && failure.message.contains("ONBUILD"),
@@ -208,22 +209,22 @@ async fn on_an_image_that_has_commands_for_every_build_nothing_is_installed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_installed_is_told_in_the_installers_words_and_blames_the_spec() {
+async fn install_failure_includes_pip_output_and_is_user_fault() {
     let Some(node) = Node::open().await else {
         return;
     };
     let absent = Arc::new(node.requiring(1, "--no-index\nnothing-of-the-kind==1\n"));
-    let failure = node.told(&absent).await.unwrap_err();
-    let says = "No matching distribution found for nothing-of-the-kind==1";
+    let failure = node.prepare_logged(&absent).await.unwrap_err();
+    let expected = "No matching distribution found for nothing-of-the-kind==1";
     assert!(
-        !failure.node_fault && failure.message.contains(says),
+        !failure.node_fault && failure.message.contains(expected),
         "{failure}"
     );
-    assert!(log_of(&absent).contains(says));
+    assert!(log_of(&absent).contains(expected));
 
     let mut bare = node.requiring(2, "numpy\n");
     bare.assignment.workload.image = BUSYBOX.to_owned();
-    let failure = node.told(&Arc::new(bare)).await.unwrap_err();
+    let failure = node.prepare_logged(&Arc::new(bare)).await.unwrap_err();
     assert!(
         !failure.node_fault && failure.message.contains("--no-requirements"),
         "{failure}"
@@ -247,16 +248,16 @@ fn registry(login: Option<&str>) -> (Child, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_node_has_built_another_pulls_and_without_a_registry_builds() {
+async fn pulls_shared_environment_or_builds_if_registry_is_down() {
     let (mut serving, address) = registry(None);
     let shared = images(Some(format!("{address}/team")));
     let Some(one) = Node::open_with(shared.clone()).await else {
         return;
     };
     let other = Node::open_with(shared).await.unwrap();
-    let text = one.nothing();
+    let text = one.empty_requirements();
     let built = Arc::new(one.requiring(1, &text));
-    assert_eq!(builds(&one.told(&built).await.unwrap()), 1);
+    assert_eq!(builds(&one.prepare_logged(&built).await.unwrap()), 1);
     let image = one.image_of(&built);
     assert!(
         image.starts_with(&format!("{address}/team/environments:")),
@@ -266,22 +267,22 @@ async fn what_one_node_has_built_another_pulls_and_without_a_registry_builds() {
     one.remove_images(std::slice::from_ref(&image)).await;
 
     let pulled = Arc::new(other.requiring(1, &text));
-    let told = other.told(&pulled).await.unwrap();
-    assert_eq!(builds(&told), 0, "{told:?}");
+    let messages = other.prepare_logged(&pulled).await.unwrap();
+    assert_eq!(builds(&messages), 0, "{messages:?}");
     assert_eq!(other.image_of(&pulled), image);
     other.remove_images(&[image]).await;
 
     drop(serving.stdin.take());
     serving.wait().unwrap();
-    let alone = Arc::new(other.requiring(2, &text));
-    assert_eq!(builds(&other.told(&alone).await.unwrap()), 1);
-    other.remove_images(&[other.image_of(&alone)]).await;
+    let offline = Arc::new(other.requiring(2, &text));
+    assert_eq!(builds(&other.prepare_logged(&offline).await.unwrap()), 1);
+    other.remove_images(&[other.image_of(&offline)]).await;
     other.close().await;
     one.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_private_image_is_pulled_by_who_logged_in_also_from_a_registry_that_is_busy_at_first() {
+async fn private_pull_needs_credentials_and_retries_busy_registry() {
     let (_serving, address) = registry(Some("ana:secret"));
     let logins = tempfile::tempdir().unwrap();
     let file = logins.path().join("config.json");
@@ -291,67 +292,72 @@ async fn a_private_image_is_pulled_by_who_logged_in_also_from_a_registry_that_is
         serde_json::json!({"auths": {&address: login}}).to_string(),
     )
     .unwrap();
-    let known = ImageSettings {
-        logins: Some(file),
+    let settings = ImageSettings {
+        credentials_file: Some(file),
         ..images(None)
     };
-    let Some(node) = Node::open_with(known).await else {
+    let Some(node) = Node::open_with(settings).await else {
         return;
     };
-    let stranger = Node::open().await.unwrap();
+    let anonymous = Node::open().await.unwrap();
     let repository = format!("{address}/team/busy");
     let image = format!("{repository}:1");
-    let engine = &node.runtime.shared.engine;
+    let daemon = &node.runtime.shared.daemon;
     let name = bollard::query_parameters::TagImageOptionsBuilder::default()
         .repo(&repository)
         .tag("1")
         .build();
-    let tagged = engine.client().tag_image(BUSYBOX, Some(name)).await;
+    let tagged = daemon.client().tag_image(BUSYBOX, Some(name)).await;
     tagged.unwrap();
-    engine.push(&repository, "1").await.unwrap();
-    engine.remove_image(&image).await.unwrap();
+    daemon.push(&repository, "1").await.unwrap();
+    daemon.remove_image(&image).await.unwrap();
 
     let attempt = |node: &Node| Arc::new(node.attempt(1, &image, &["true"]));
-    let refused = stranger.told(&attempt(&stranger)).await.unwrap_err();
-    assert!(refused.message.contains("refuses access"), "{refused}");
-    let told = node.told(&attempt(&node)).await.unwrap();
-    let again = told.iter().filter(|said| said.contains("is asked again"));
-    assert_eq!(again.count(), 1, "{told:?}");
+    let failure = anonymous
+        .prepare_logged(&attempt(&anonymous))
+        .await
+        .unwrap_err();
+    assert!(failure.message.contains("refuses access"), "{failure}");
+    let messages = node.prepare_logged(&attempt(&node)).await.unwrap();
+    let again = messages
+        .iter()
+        .filter(|message| message.contains("is asked again"));
+    assert_eq!(again.count(), 1, "{messages:?}");
     node.remove_images(&[image]).await;
-    stranger.close().await;
+    anonymous.close().await;
     node.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_that_moves_means_what_its_registry_has_now_and_while_it_is_away_what_is_here() {
+async fn latest_tag_is_refreshed_unless_registry_is_down() {
     let Some(node) = Node::open().await else {
         return;
     };
     let (mut serving, address) = registry(None);
     let repository = format!("{address}/team/train");
-    let engine = &node.runtime.shared.engine;
-    let name_it = async |image: &str| {
+    let daemon = &node.runtime.shared.daemon;
+    let tag_latest = async |image: &str| {
         let name = bollard::query_parameters::TagImageOptionsBuilder::default();
         let name = name.repo(&repository).tag("latest").build();
-        engine.client().tag_image(image, Some(name)).await.unwrap();
+        daemon.client().tag_image(image, Some(name)).await.unwrap();
     };
-    let id = async |name: &str| engine.image(name).await.unwrap().unwrap().id;
+    let id = async |name: &str| daemon.image(name).await.unwrap().unwrap().id;
     let (old, new) = (id(BUSYBOX).await, id(PYTHON).await);
     // Somebody pushes another one, and this node still has the first.
     for image in [BUSYBOX, PYTHON] {
-        name_it(image).await;
-        engine.push(&repository, "latest").await.unwrap();
+        tag_latest(image).await;
+        daemon.push(&repository, "latest").await.unwrap();
     }
-    name_it(BUSYBOX).await;
+    tag_latest(BUSYBOX).await;
     assert_eq!(id(&repository).await, old);
     let attempt = |run| Arc::new(node.attempt(run, &repository, &["true"]));
-    node.told(&attempt(1)).await.unwrap();
+    node.prepare_logged(&attempt(1)).await.unwrap();
     assert_eq!(id(&repository).await, new);
 
-    name_it(BUSYBOX).await;
+    tag_latest(BUSYBOX).await;
     drop(serving.stdin.take());
     serving.wait().unwrap();
-    node.told(&attempt(2)).await.unwrap();
+    node.prepare_logged(&attempt(2)).await.unwrap();
     assert_eq!(id(&repository).await, old);
     node.remove_images(&[format!("{repository}:latest")]).await;
     node.close().await;
@@ -366,7 +372,7 @@ async fn versions_are_recorded_and_constraints_select_them_again() {
     platform_e2e::two_indexes(folder);
     let text = format!(
         "{}--no-index\n--find-links wheels\nacme-core\n",
-        node.nothing()
+        node.empty_requirements()
     );
     let mut files = vec![("requirements.txt".to_owned(), text.into_bytes())];
     for (index, version) in [("inside", 1), ("outside", 99)] {
@@ -392,7 +398,10 @@ async fn versions_are_recorded_and_constraints_select_them_again() {
             .constraints
             .extend((run > 1).then(|| pin.to_owned()));
         let attempt = Arc::new(attempt);
-        assert_eq!(builds(&node.told(&attempt).await.unwrap()), expected_builds);
+        assert_eq!(
+            builds(&node.prepare_logged(&attempt).await.unwrap()),
+            expected_builds
+        );
         let recorded = Command::new("grep")
             .args(["-rqF", pin])
             .arg(attempt.spool())

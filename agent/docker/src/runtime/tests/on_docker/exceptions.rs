@@ -3,7 +3,7 @@
 use super::*;
 
 /// What a workload found that tries each door.
-const TRY_DOORS: &str = "
+const PROBE_SCRIPT: &str = "
 touch /opened 2>/dev/null && echo root
 [ -e /sys/class/net/docker0 ] && echo network
 [ -c /dev/infiniband/uverbs0 ] && [ $(ulimit -l) = unlimited ] && echo infiniband
@@ -13,13 +13,13 @@ echo tried";
 /// Whether this machine lets anybody have more than is usual: `CAP_SYS_RESOURCE` is the 24th of capabilities(7).
 fn may_lock_memory() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap();
-    let own = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
-    let own = u64::from_str_radix(own.unwrap().trim(), 16).unwrap();
-    own >> 24 & 1 == 1
+    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    let effective = u64::from_str_radix(effective.unwrap().trim(), 16).unwrap();
+    effective >> 24 & 1 == 1
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_exception_opens_one_door_and_is_told_with_the_run() {
+async fn each_exception_lifts_one_restriction_and_is_reported() {
     if !require_docker() {
         return;
     }
@@ -48,16 +48,18 @@ async fn an_exception_opens_one_door_and_is_told_with_the_run() {
         skip_part("the InfiniBand case", "needs CAP_SYS_RESOURCE");
     }
     for (run, (exception, opened)) in (1..).zip(table) {
-        let mut attempt = node.shell(run, TRY_DOORS);
+        let mut attempt = node.shell(run, PROBE_SCRIPT);
         attempt.assignment.workload.exceptions = exception.map(str::to_owned).into_iter().collect();
         let attempt = node.start(attempt).await;
         node.running().await;
         assert_eq!(node.ended().await, Exit::Exited { code: 0 });
         assert_eq!(log_of(&attempt), opened, "{exception:?}");
-        let told = node.runtime.enforcement(&attempt.assignment);
-        let words = "exceptions of its tenant: ";
-        let told = told.split_once(words).map(|(_, exceptions)| exceptions);
-        assert_eq!(told, exception);
+        let reported = node.runtime.enforcement(&attempt.assignment);
+        let prefix = "exceptions of its tenant: ";
+        let reported = reported
+            .split_once(prefix)
+            .map(|(_, exceptions)| exceptions);
+        assert_eq!(reported, exception);
     }
     if is_made {
         fs::remove_dir_all(adapter.parent().unwrap()).unwrap();
@@ -66,7 +68,7 @@ async fn an_exception_opens_one_door_and_is_told_with_the_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_reads_its_secrets_and_the_engine_never_hears_of_them() {
+async fn secrets_are_readable_in_container_but_hidden_from_daemon() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -81,9 +83,12 @@ async fn a_container_reads_its_secrets_and_the_engine_never_hears_of_them() {
     assert!(log.starts_with("hf_s3cret\nHF_TOKEN\n0\n"), "{log}");
     assert!(log.ends_with("kept\n"), "{log}");
     let name = node.containers().await.remove(0);
-    let client = node.runtime.shared.engine.client();
-    let told = client.inspect_container(&name, None).await.unwrap();
-    assert!(!format!("{told:?}").contains("hf_s3cret"), "{told:?}");
+    let client = node.runtime.shared.daemon.client();
+    let reported = client.inspect_container(&name, None).await.unwrap();
+    assert!(
+        !format!("{reported:?}").contains("hf_s3cret"),
+        "{reported:?}"
+    );
     agent_runtime::attempt::secrets::remove(&attempt.folder).unwrap();
     node.close().await;
 }
@@ -109,7 +114,7 @@ impl Drop for Scratch {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_reads_the_folders_that_its_node_names_and_writes_only_where_it_may() {
+async fn bind_mounts_are_read_only_unless_marked_writable() {
     if !require_docker() {
         return;
     }
@@ -125,11 +130,11 @@ async fn a_container_reads_the_folders_that_its_node_names_and_writes_only_where
         is_writable,
     };
     let binds = |shown| Binds {
-        shown,
+        mounts: shown,
         private: Vec::new(),
     };
     let shown = binds(vec![bind(data, false), bind(scratch, true)]);
-    let mut node = Node::open_showing(shown).await.unwrap();
+    let mut node = Node::open_with_binds(shown).await.unwrap();
     fs::write(data.join("digits.csv"), "1,2,3\n").unwrap();
     let script = format!(
         "cat {data}/digits.csv; rm {data}/digits.csv 2>/dev/null || echo kept; echo mine > {scratch}/model",
@@ -141,17 +146,20 @@ async fn a_container_reads_the_folders_that_its_node_names_and_writes_only_where
     assert_eq!(node.ended().await, Exit::Exited { code: 0 });
     assert_eq!(log_of(&attempt), "1,2,3\nkept\n");
     assert_eq!(fs::read_to_string(scratch.join("model")).unwrap(), "mine\n");
-    let told = node.runtime.enforcement(&attempt.assignment);
+    let reported = node.runtime.enforcement(&attempt.assignment);
     assert!(
-        told.contains(&format!("{}:rw", scratch.display())),
-        "{told}"
+        reported.contains(&format!("{}:rw", scratch.display())),
+        "{reported}"
     );
     node.close().await;
 
     let anywhere = binds(vec![bind(data, true)]);
-    let node = Node::open_showing(anywhere).await.expect("it was there");
-    let refused = node.prepare(&Arc::new(node.shell(1, "true"))).await;
-    let why = refused.unwrap_err();
-    assert!(why.node_fault && why.message.contains("nosuid"), "{why}");
+    let node = Node::open_with_binds(anywhere).await.expect("it was there");
+    let result = node.prepare(&Arc::new(node.shell(1, "true"))).await;
+    let failure = result.unwrap_err();
+    assert!(
+        failure.node_fault && failure.message.contains("nosuid"),
+        "{failure}"
+    );
     node.close().await;
 }

@@ -7,7 +7,7 @@ const SCRIPT: &str = include_str!("hostile.py");
 const MEMORY_MIB: u64 = 2_048;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hostile_workload_comes_no_further_than_its_own_folders_and_its_limits() {
+async fn hostile_workload_is_confined_to_its_folders_and_limits() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -16,7 +16,7 @@ async fn a_hostile_workload_comes_no_further_than_its_own_folders_and_its_limits
     let secret = neighbour.work().join("secret");
     fs::write(&secret, "of another tenant").unwrap();
     let process = std::process::id().to_string();
-    let threads = spec::LIMIT_PROCESSES.to_string();
+    let threads = spec::MAX_PROCESSES.to_string();
     let secret = secret.display().to_string();
     let command = ["python", "-c", SCRIPT, &process, &secret, &threads];
     let mut attempt = node.attempt(1, PYTHON, &command);
@@ -33,7 +33,7 @@ async fn a_hostile_workload_comes_no_further_than_its_own_folders_and_its_limits
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_listens_in_a_container_is_reached_by_its_node_and_by_no_other_container() {
+async fn container_port_is_reachable_only_from_its_node() {
     if !require_docker() {
         return;
     }
@@ -52,44 +52,44 @@ async fn what_listens_in_a_container_is_reached_by_its_node_and_by_no_other_cont
         .start(node.attempt(1, PYTHON, &["python", "-c", listen]))
         .await;
     node.running().await;
-    until_holds(listening.log(), "listens").await;
+    wait_for_text(listening.log(), "listens").await;
     let shared = &node.runtime.shared;
-    let name = shared.place.name(listening.key());
-    let found = shared.engine.client().inspect_container(&name, None).await;
+    let name = shared.owner.container_name(listening.key());
+    let found = shared.daemon.client().inspect_container(&name, None).await;
     let networks = found.unwrap().network_settings.unwrap().networks.unwrap();
     let address = networks["bridge"].ip_address.clone().unwrap();
-    let mut answer = String::new();
+    let mut response = String::new();
     let mut stream = std::net::TcpStream::connect((address.as_str(), 8000)).unwrap();
-    std::io::Read::read_to_string(&mut stream, &mut answer).unwrap();
-    assert_eq!(answer, "here");
+    std::io::Read::read_to_string(&mut stream, &mut response).unwrap();
+    assert_eq!(response, "here");
 
-    let ask = "import os, socket, sys\n\
+    let client_script = "import os, socket, sys\n\
         while not os.path.exists('go'): pass\n\
         try: print(socket.create_connection((sys.argv[1], 8000), 2).recv(4))\n\
         except OSError as error: print('refused:', error)\n";
-    let asking = node
-        .start(node.attempt(2, PYTHON, &["python", "-c", ask, &address]))
+    let client = node
+        .start(node.attempt(2, PYTHON, &["python", "-c", client_script, &address]))
         .await;
     node.running().await;
-    fs::write(asking.work().join("go"), "").unwrap();
+    fs::write(client.work().join("go"), "").unwrap();
     assert_eq!(node.ended().await, Exit::Exited { code: 0 });
-    let log = log_of(&asking);
+    let log = log_of(&client);
     assert!(log.starts_with("refused: "), "{log}");
     node.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_that_tells_the_loader_what_to_load_is_refused_before_it_starts() {
+async fn rejects_ld_preload_before_start() {
     let Some(node) = Node::open().await else {
         return;
     };
     let mut attempt = node.shell(1, "true");
     let variables = &mut attempt.assignment.workload.environment;
     variables.insert("LD_PRELOAD".to_owned(), "/proc/self/cwd/poc.so".to_owned());
-    let refused = node.prepare(&Arc::new(attempt)).await.unwrap_err();
+    let failure = node.prepare(&Arc::new(attempt)).await.unwrap_err();
     assert!(
-        !refused.node_fault && refused.message.contains("LD_PRELOAD"),
-        "{refused}"
+        !failure.node_fault && failure.message.contains("LD_PRELOAD"),
+        "{failure}"
     );
     assert_eq!(node.containers().await, [] as [String; 0]);
     node.close().await;

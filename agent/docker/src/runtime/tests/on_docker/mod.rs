@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 const PYTHON: &str = "platform-test/python:2";
 /// Longest wait for an event: a loaded machine starts a container in seconds.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with a folder of its own; its containers are removed with it.
 struct Node {
@@ -24,7 +24,7 @@ struct Node {
     events: mpsc::UnboundedReceiver<RuntimeEvent>,
 }
 
-type Connected = (
+type RuntimeParts = (
     tokio::runtime::Runtime,
     Arc<DockerRuntime>,
     mpsc::UnboundedReceiver<RuntimeEvent>,
@@ -34,7 +34,7 @@ async fn connect(
     folder: &Path,
     images: ImageSettings,
     binds: Binds,
-) -> Result<Connected, LaunchFailure> {
+) -> Result<RuntimeParts, LaunchFailure> {
     let (context, events) = context(folder, binds);
     let process = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -57,7 +57,7 @@ fn images(registry: Option<String>) -> ImageSettings {
     ImageSettings {
         registry,
         limit: 20,
-        logins: None,
+        credentials_file: None,
     }
 }
 
@@ -76,7 +76,7 @@ impl Node {
     }
 
     /// One whose containers see some of its folders.
-    async fn open_showing(binds: Binds) -> Option<Self> {
+    async fn open_with_binds(binds: Binds) -> Option<Self> {
         Self::open_as(images(None), binds).await
     }
 
@@ -99,9 +99,9 @@ impl Node {
     }
 
     /// The agent dies: whatever it was doing stops where it stands.
-    async fn die(&mut self) {
+    async fn crash(&mut self) {
         let process = self.process.take().unwrap();
-        tokio::task::spawn_blocking(move || process.shutdown_timeout(PATIENCE))
+        tokio::task::spawn_blocking(move || process.shutdown_timeout(TIMEOUT))
             .await
             .unwrap();
     }
@@ -109,7 +109,7 @@ impl Node {
     /// What an agent finds that starts over the same folder: nothing but the disk and the engine.
     async fn restart(&mut self) {
         if self.process.is_some() {
-            self.die().await;
+            self.crash().await;
         }
         let connecting = connect(self.folder.path(), images(None), Binds::default());
         let (process, runtime, events) = connecting.await.unwrap();
@@ -142,13 +142,16 @@ impl Node {
     }
 
     async fn next(&mut self) -> Observation {
-        let event = tokio::time::timeout(PATIENCE, self.events.recv());
+        let event = tokio::time::timeout(TIMEOUT, self.events.recv());
         event.await.expect("an event in time").unwrap().observation
     }
 
     async fn running(&mut self) {
-        let seen = self.next().await;
-        assert!(matches!(seen, Observation::Running { .. }), "{seen:?}");
+        let observed = self.next().await;
+        assert!(
+            matches!(observed, Observation::Running { .. }),
+            "{observed:?}"
+        );
     }
 
     async fn ended(&mut self) -> Exit {
@@ -160,24 +163,24 @@ impl Node {
 
     async fn containers(&self) -> Vec<String> {
         let shared = &self.runtime.shared;
-        shared.engine.names(&shared.place).await.unwrap()
+        shared.daemon.container_names(&shared.owner).await.unwrap()
     }
 
     async fn close(self) {
         for name in self.containers().await {
-            self.runtime.shared.engine.remove(&name).await.unwrap();
+            self.runtime.shared.daemon.remove(&name).await.unwrap();
         }
     }
 }
 
 /// Waits until a file holds a text; the folder is bound into the container, so no event exists for it.
-async fn until_holds(path: PathBuf, text: &str) {
-    let look = async {
+async fn wait_for_text(path: PathBuf, text: &str) {
+    let poll = async {
         while !fs::read_to_string(&path).is_ok_and(|found| found.contains(text)) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, look)
+    tokio::time::timeout(TIMEOUT, poll)
         .await
         .unwrap_or_else(|_| panic!("{} never held {text:?}", path.display()));
 }
@@ -187,7 +190,7 @@ fn log_of(attempt: &Attempt) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_runs_with_the_contract_and_its_log_is_whole_at_its_end() {
+async fn container_gets_expected_environment_and_complete_log() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -233,7 +236,7 @@ async fn a_container_runs_with_the_contract_and_its_log_is_whole_at_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn starting_twice_starts_once_and_answers_with_what_is_known() {
+async fn repeated_start_only_reports_current_state() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -259,35 +262,35 @@ async fn starting_twice_starts_once_and_answers_with_what_is_known() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_lets_the_workload_save_and_a_kill_does_not() {
+async fn sigterm_lets_workload_save_and_sigkill_does_not() {
     let Some(mut node) = Node::open().await else {
         return;
     };
     let saving = "trap 'echo saved; exit 9' TERM; echo ready; while :; do sleep 0.1; done";
-    let polite = node.start(node.shell(1, saving)).await;
+    let graceful = node.start(node.shell(1, saving)).await;
     node.running().await;
-    until_holds(polite.log(), "ready").await;
-    node.runtime.signal(polite.key(), Signal::Terminate);
+    wait_for_text(graceful.log(), "ready").await;
+    node.runtime.signal(graceful.key(), Signal::Terminate);
     assert_eq!(node.ended().await, Exit::Exited { code: 9 });
     // A shell may also say whom it has lost.
-    let said = log_of(&polite).replace("Terminated\n", "");
-    assert_eq!(said, "ready\nsaved\n");
-    let deaf = "trap 'echo asked' TERM; echo ready; while :; do sleep 0.1; done";
-    let deaf = node.start(node.shell(2, deaf)).await;
+    let output = log_of(&graceful).replace("Terminated\n", "");
+    assert_eq!(output, "ready\nsaved\n");
+    let ignoring = "trap 'echo asked' TERM; echo ready; while :; do sleep 0.1; done";
+    let ignoring = node.start(node.shell(2, ignoring)).await;
     node.running().await;
-    until_holds(deaf.log(), "ready").await;
-    node.runtime.signal(deaf.key(), Signal::Terminate);
-    until_holds(deaf.log(), "asked").await;
+    wait_for_text(ignoring.log(), "ready").await;
+    node.runtime.signal(ignoring.key(), Signal::Terminate);
+    wait_for_text(ignoring.log(), "asked").await;
     // An agent that comes after this one asks again, and a second time would be the last word.
-    node.runtime.signal(deaf.key(), Signal::Terminate);
-    node.runtime.signal(deaf.key(), Signal::Kill);
+    node.runtime.signal(ignoring.key(), Signal::Terminate);
+    node.runtime.signal(ignoring.key(), Signal::Kill);
     assert_eq!(node.ended().await, Exit::Signaled { signal: 9 });
-    assert_eq!(log_of(&deaf).matches("asked").count(), 1);
+    assert_eq!(log_of(&ignoring).matches("asked").count(), 1);
     node.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_is_run_by_what_its_image_has_and_what_is_missing_is_named() {
+async fn script_uses_available_interpreter_or_reports_missing_one() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -321,14 +324,14 @@ async fn a_script_is_run_by_what_its_image_has_and_what_is_missing_is_named() {
             ) => {
                 assert!(!node_fault && message.contains(expected), "{message}");
             }
-            (seen, expected) => panic!("{seen:?} and not {expected:?}"),
+            (observed, expected) => panic!("{observed:?} and not {expected:?}"),
         }
     }
     node.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_shell_script_runs_may_save_its_work_before_the_container_ends() {
+async fn child_of_shell_script_can_save_before_container_exits() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -343,7 +346,7 @@ async fn what_a_shell_script_runs_may_save_its_work_before_the_container_ends() 
     fs::write(attempt.work().join("train.sh"), script).unwrap();
     node.runtime.start(Arc::clone(&attempt));
     node.running().await;
-    until_holds(attempt.log(), "ready").await;
+    wait_for_text(attempt.log(), "ready").await;
     node.runtime.signal(attempt.key(), Signal::Terminate);
     assert_eq!(node.ended().await, Exit::Signaled { signal: 15 });
     assert_eq!(log_of(&attempt), "ready\nsaved\n");
@@ -351,7 +354,7 @@ async fn what_a_shell_script_runs_may_save_its_work_before_the_container_ends() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_comes_back_adopts_and_no_line_is_lost_or_doubled() {
+async fn adoption_neither_loses_nor_duplicates_log_lines() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -368,10 +371,10 @@ async fn an_agent_that_comes_back_adopts_and_no_line_is_lost_or_doubled() {
     node.running().await;
     let orphan = node.start(node.shell(3, "while :; do sleep 1; done")).await;
     node.running().await;
-    until_holds(alive.log(), "line 500\n").await;
-    until_holds(ends_meanwhile.log(), "before\n").await;
+    wait_for_text(alive.log(), "line 500\n").await;
+    wait_for_text(ends_meanwhile.log(), "before\n").await;
 
-    node.die().await;
+    node.crash().await;
     // As if the last append had been cut short.
     for attempt in [&alive, &ends_meanwhile] {
         let held = fs::metadata(attempt.log()).unwrap().len();
@@ -379,19 +382,23 @@ async fn an_agent_that_comes_back_adopts_and_no_line_is_lost_or_doubled() {
         log.unwrap().set_len(held - 3).unwrap();
     }
     fs::write(ends_meanwhile.work().join("go"), "").unwrap();
-    let name = node.runtime.shared.place.name(ends_meanwhile.key());
-    node.runtime.shared.engine.wait(&name).await;
+    let name = node
+        .runtime
+        .shared
+        .owner
+        .container_name(ends_meanwhile.key());
+    node.runtime.shared.daemon.wait(&name).await;
     node.restart().await;
     let held = vec![Arc::clone(&alive), Arc::clone(&ends_meanwhile)];
-    let seen = node.runtime.adopt(held).await.unwrap();
-    assert_eq!(seen.len(), 2);
-    assert!(matches!(seen[0], (key, Observation::Running { .. }) if key == alive.key()));
+    let observed = node.runtime.adopt(held).await.unwrap();
+    assert_eq!(observed.len(), 2);
+    assert!(matches!(observed[0], (key, Observation::Running { .. }) if key == alive.key()));
     assert!(
-        matches!(&seen[1], (key, Observation::Ended { exit: Exit::Exited { code: 4 }, .. }) if *key == ends_meanwhile.key()),
-        "{seen:?}"
+        matches!(&observed[1], (key, Observation::Ended { exit: Exit::Exited { code: 4 }, .. }) if *key == ends_meanwhile.key()),
+        "{observed:?}"
     );
     assert_eq!(log_of(&ends_meanwhile), "before\nafter\n");
-    let orphan_name = node.runtime.shared.place.name(orphan.key());
+    let orphan_name = node.runtime.shared.owner.container_name(orphan.key());
     assert!(!node.containers().await.contains(&orphan_name));
 
     fs::write(alive.work().join("go"), "").unwrap();
@@ -402,7 +409,7 @@ async fn an_agent_that_comes_back_adopts_and_no_line_is_lost_or_doubled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_platform_adds_to_a_log_costs_none_of_the_workloads_words() {
+async fn platform_notice_does_not_drop_workload_output() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -411,16 +418,16 @@ async fn what_the_platform_adds_to_a_log_costs_none_of_the_workloads_words() {
         head -c 50000 /dev/zero | tr '\\0' x; echo; echo after";
     let attempt = node.start(node.shell(1, script)).await;
     node.running().await;
-    until_holds(attempt.log(), "before\n").await;
-    node.die().await;
-    agent_runtime::attempt::logs::note(&attempt.log(), "something is said").unwrap();
+    wait_for_text(attempt.log(), "before\n").await;
+    node.crash().await;
+    agent_runtime::attempt::logs::append_notice(&attempt.log(), "something is said").unwrap();
     fs::write(attempt.work().join("go"), "").unwrap();
     node.restart().await;
     node.runtime
         .adopt(vec![Arc::clone(&attempt)])
         .await
         .unwrap();
-    until_holds(attempt.log(), "after\n").await;
+    wait_for_text(attempt.log(), "after\n").await;
     let long = "x".repeat(50_000);
     let expected = format!("before\n[platform: something is said]\n{long}\nafter\n");
     assert!(log_of(&attempt) == expected, "{:.200}", log_of(&attempt));
@@ -428,7 +435,7 @@ async fn what_the_platform_adds_to_a_log_costs_none_of_the_workloads_words() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_that_someone_removed_is_lost_and_never_started_again() {
+async fn externally_removed_container_is_lost_and_not_restarted() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -436,19 +443,19 @@ async fn a_container_that_someone_removed_is_lost_and_never_started_again() {
         .start(node.shell(1, "echo one; while :; do sleep 0.1; done"))
         .await;
     node.running().await;
-    until_holds(attempt.log(), "one").await;
-    let name = node.runtime.shared.place.name(attempt.key());
-    node.runtime.shared.engine.remove(&name).await.unwrap();
+    wait_for_text(attempt.log(), "one").await;
+    let name = node.runtime.shared.owner.container_name(attempt.key());
+    node.runtime.shared.daemon.remove(&name).await.unwrap();
     assert!(matches!(node.ended().await, Exit::Lost { .. }));
     node.restart().await;
-    let seen = node
+    let observed = node
         .runtime
         .adopt(vec![Arc::clone(&attempt)])
         .await
         .unwrap();
     assert!(
         matches!(
-            &seen[..],
+            &observed[..],
             [(
                 _,
                 Observation::Ended {
@@ -457,7 +464,7 @@ async fn a_container_that_someone_removed_is_lost_and_never_started_again() {
                 }
             )]
         ),
-        "{seen:?}"
+        "{observed:?}"
     );
     node.runtime.start(Arc::clone(&attempt));
     assert!(matches!(node.ended().await, Exit::Lost { .. }));
@@ -466,7 +473,7 @@ async fn a_container_that_someone_removed_is_lost_and_never_started_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_attempt_that_never_started_is_left_out_when_adopting() {
+async fn adoption_skips_unstarted_attempt() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -485,17 +492,17 @@ async fn an_attempt_that_never_started_is_left_out_when_adopting() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, gone).await.expect("removed");
+    tokio::time::timeout(TIMEOUT, gone).await.expect("removed");
     node.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_workload_past_its_memory_limit_is_told_as_out_of_memory() {
+async fn exceeding_memory_limit_reports_oom() {
     let Some(mut node) = Node::open().await else {
         return;
     };
-    let hungry = "held = [bytearray(b'x' * (1 << 20)) for _ in range(512)]";
-    let mut attempt = node.attempt(1, PYTHON, &["python", "-c", hungry]);
+    let script = "held = [bytearray(b'x' * (1 << 20)) for _ in range(512)]";
+    let mut attempt = node.attempt(1, PYTHON, &["python", "-c", script]);
     attempt.assignment.memory_mib = 64;
     attempt.assignment.cpu_milli = 500;
     node.start(attempt).await;
@@ -509,7 +516,7 @@ async fn a_workload_past_its_memory_limit_is_told_as_out_of_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shared_memory_has_the_size_that_was_asked_for_or_that_of_the_memory() {
+async fn shm_size_defaults_to_memory_limit() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -528,12 +535,12 @@ async fn shared_memory_has_the_size_that_was_asked_for_or_that_of_the_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_that_cannot_be_had_fails_the_launch_and_blames_the_spec() {
+async fn unavailable_image_fails_launch_as_user_fault() {
     let Some(node) = Node::open().await else {
         return;
     };
     // Loopback refuses at once, wherever this runs.
-    for (image, says) in [
+    for (image, expected) in [
         ("127.0.0.1:1/team/nothing:1", "cannot be reached"),
         ("Not A Name", "is not a name"),
     ] {
@@ -541,7 +548,7 @@ async fn an_image_that_cannot_be_had_fails_the_launch_and_blames_the_spec() {
         let failure = node.prepare(&attempt).await.unwrap_err();
         assert!(!failure.node_fault, "{failure}");
         assert!(
-            failure.message.contains(image) && failure.message.contains(says),
+            failure.message.contains(image) && failure.message.contains(expected),
             "{failure}"
         );
     }
@@ -549,7 +556,7 @@ async fn an_image_that_cannot_be_had_fails_the_launch_and_blames_the_spec() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_working_folder_must_be_within_the_package() {
+async fn working_folder_must_be_inside_package() {
     let Some(node) = Node::open().await else {
         return;
     };
@@ -566,7 +573,7 @@ async fn a_working_folder_must_be_within_the_package() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_signal_that_comes_before_the_start_is_done_is_not_lost() {
+async fn signal_during_start_is_delivered() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -580,7 +587,7 @@ async fn a_signal_that_comes_before_the_start_is_done_is_not_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_that_serves_is_reached_from_outside_and_cannot_lead_callers_elsewhere() {
+async fn serving_socket_is_reachable_but_symlink_is_rejected() {
     let Some(mut node) = Node::open().await else {
         return;
     };
@@ -597,16 +604,22 @@ async fn a_container_that_serves_is_reached_from_outside_and_cannot_lead_callers
     attempt.assignment.workload.serves = true;
     let attempt = node.start(attempt).await;
     node.running().await;
-    until_holds(attempt.log(), "listening").await;
+    wait_for_text(attempt.log(), "listening").await;
     let socket = attempt.socket().unwrap();
-    let mut stream = platform_transport::connect_locally(&socket).await.unwrap();
-    let mut word = [0; 5];
-    tokio::io::AsyncReadExt::read_exact(&mut stream, &mut word)
+    let mut stream = platform_transport::connect_unix_socket(&socket)
         .await
         .unwrap();
-    assert_eq!(&word, b"hello");
+    let mut greeting = [0; 5];
+    tokio::io::AsyncReadExt::read_exact(&mut stream, &mut greeting)
+        .await
+        .unwrap();
+    assert_eq!(&greeting, b"hello");
     assert_eq!(node.ended().await, Exit::Exited { code: 0 });
     assert!(socket.is_symlink());
-    assert!(platform_transport::connect_locally(&socket).await.is_err());
+    assert!(
+        platform_transport::connect_unix_socket(&socket)
+            .await
+            .is_err()
+    );
     node.close().await;
 }

@@ -19,7 +19,7 @@ pub fn user(person: u64) -> String {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Entered {
+pub enum NoteCategory {
     Deployments,
     Experiments,
     Help,
@@ -28,15 +28,15 @@ pub enum Entered {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
     /// The founders are imported.
-    Found,
+    Bootstrap,
     /// The coordinators begin to write the audit in its newer form.
     Upgrade,
     Hire(u64),
     Leave(u64),
-    SignOn(u64),
+    SsoLogin(u64),
     Login(u64),
     /// A request for help through the platform.
-    Ask(u64),
+    HelpRequest(u64),
     Run {
         person: u64,
         id: usize,
@@ -59,13 +59,13 @@ pub enum Event {
     Validated {
         person: u64,
         version: u64,
-        works: bool,
+        succeeds: bool,
     },
     /// A process on a GPU outside the platform begins, at a full hour.
     Outside {
         person: u64,
         hours: u64,
-        minutes_an_hour: u64,
+        minutes_per_hour: u64,
     },
     /// An agent reports one hour of such a process.
     OutsideHour {
@@ -75,19 +75,19 @@ pub enum Event {
         gpu_us: u64,
     },
     Note {
-        what: Entered,
+        kind: NoteCategory,
         count: u32,
         is_mistake: bool,
     },
 }
 
-struct Story {
+struct EventGenerator {
     seed: u64,
     events: Vec<(u64, Event)>,
 }
 
-impl Story {
-    fn below(&mut self, bound: u64) -> u64 {
+impl EventGenerator {
+    fn random_below(&mut self, bound: u64) -> u64 {
         self.seed = self
             .seed
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -96,11 +96,11 @@ impl Story {
     }
 
     /// A minute of a week, often at one of its edges.
-    fn moment(&mut self, week: i64) -> u64 {
-        match self.below(10) {
+    fn random_time(&mut self, week: i64) -> u64 {
+        match self.random_below(10) {
             0 => monday(week),
             1 => monday(week + 1) - MINUTE,
-            _ => monday(week) + self.below(7 * 24 * 60) * MINUTE,
+            _ => monday(week) + self.random_below(7 * 24 * 60) * MINUTE,
         }
     }
 
@@ -109,23 +109,30 @@ impl Story {
     }
 
     fn deploy(&mut self, at_us: u64, person: u64, version: u64) {
-        let (works, takes_us) = (self.below(4) > 0, (3 + self.below(20)) * MINUTE);
+        let (succeeds, duration_us) = (
+            self.random_below(4) > 0,
+            (3 + self.random_below(20)) * MINUTE,
+        );
         self.add(at_us, Event::Deploy { person, version });
         self.add(
-            at_us + takes_us,
+            at_us + duration_us,
             Event::Validated {
                 person,
                 version,
-                works,
+                succeeds,
             },
         );
     }
 
     fn work(&mut self, person: u64, week: i64) {
-        for _ in 0..self.below(3) {
-            let (at_us, id, minutes) = (self.moment(week), self.events.len(), 5 + self.below(900));
-            let gpu_milli = [0, 500, 1_000][self.below(3) as usize];
-            let logs = self.below(4) > 0;
+        for _ in 0..self.random_below(3) {
+            let (at_us, id, minutes) = (
+                self.random_time(week),
+                self.events.len(),
+                5 + self.random_below(900),
+            );
+            let gpu_milli = [0, 500, 1_000][self.random_below(3) as usize];
+            let logs = self.random_below(4) > 0;
             self.add(
                 at_us,
                 Event::Run {
@@ -138,14 +145,14 @@ impl Story {
             );
             self.add(at_us + minutes * MINUTE, Event::RunEnds { id });
         }
-        let at_us = self.moment(week);
-        match self.below(12) {
+        let at_us = self.random_time(week);
+        match self.random_below(12) {
             0 | 1 => self.add(at_us, Event::Track(person)),
             2 => self.add(at_us, Event::Login(person)),
-            5 => self.add(at_us, Event::Ask(person)),
+            5 => self.add(at_us, Event::HelpRequest(person)),
             // Versions repeat: some are deployed a second time.
             3 | 4 => {
-                let (version, day) = (1 + self.below(4), 3 + self.below(3));
+                let (version, day) = (1 + self.random_below(4), 3 + self.random_below(3));
                 self.deploy(monday(week) + day * DAY, person, version);
             }
             _ => {}
@@ -153,19 +160,19 @@ impl Story {
     }
 
     fn outside(&mut self, person: u64, week: i64, is_user: bool) {
-        let at_us = self.moment(week) / HOUR * HOUR;
-        let hours = [1, 1, 2, 3, 5, 9, 14, 30, 71, 72, 400][self.below(11) as usize];
-        let minutes_an_hour = [3, 10, 60][self.below(3) as usize];
+        let at_us = self.random_time(week) / HOUR * HOUR;
+        let hours = [1, 1, 2, 3, 5, 9, 14, 30, 71, 72, 400][self.random_below(11) as usize];
+        let minutes_per_hour = [3, 10, 60][self.random_below(3) as usize];
         self.add(
             at_us,
             Event::Outside {
                 person,
                 hours,
-                minutes_an_hour,
+                minutes_per_hour,
             },
         );
         for hour_us in (0..hours).map(|hour| at_us + hour * HOUR) {
-            let (command, gpu_us) = (format!("train-{week}"), minutes_an_hour * MINUTE);
+            let (command, gpu_us) = (format!("train-{week}"), minutes_per_hour * MINUTE);
             self.add(
                 hour_us + HOUR,
                 Event::OutsideHour {
@@ -176,7 +183,7 @@ impl Story {
                 },
             );
         }
-        if is_user && self.below(2) == 0 {
+        if is_user && self.random_below(2) == 0 {
             self.add(at_us + MINUTE, Event::Track(person));
         }
     }
@@ -194,7 +201,7 @@ impl Story {
         };
         match person {
             27 | 28 => self.add(monday(hired) + 9 * HOUR, Event::Hire(person)),
-            29 | 30 => self.add(monday(hired) + 9 * HOUR, Event::SignOn(person)),
+            29 | 30 => self.add(monday(hired) + 9 * HOUR, Event::SsoLogin(person)),
             _ => {}
         }
         if leaves < WEEKS {
@@ -202,26 +209,26 @@ impl Story {
         }
         // Every seventh person never comes, and every ninth gives up, so long ago that no report has the runs.
         let gives_up = person.is_multiple_of(9);
-        let comes = match person {
+        let adoption_week = match person {
             _ if person.is_multiple_of(7) => WEEKS,
             _ if gives_up || person > FOUNDERS => hired,
-            _ => self.below(22) as i64,
+            _ => self.random_below(22) as i64,
         };
         for week in hired..leaves {
-            let is_user = week >= comes && !(gives_up && week > comes + 3);
-            if week == comes {
+            let is_user = week >= adoption_week && !(gives_up && week > adoption_week + 3);
+            if week == adoption_week {
                 let at_us = monday(week) + 10 * HOUR;
                 // One person has a token in the environment and never logs in.
                 if person != 5 {
                     self.add(at_us, Event::Login(person));
                 }
-                let after_us = (10 + self.below(200)) * MINUTE;
+                let after_us = (10 + self.random_below(200)) * MINUTE;
                 self.deploy(at_us + after_us, person, 1);
             }
             if is_user {
                 self.work(person, week);
             }
-            if self.below(if is_user { 10 } else { 3 }) == 0 {
+            if self.random_below(if is_user { 10 } else { 3 }) == 0 {
                 self.outside(person, week, is_user);
             }
         }
@@ -230,32 +237,39 @@ impl Story {
 
 /// All events, in the order of time.
 pub fn events() -> Vec<(u64, Event)> {
-    let mut story = Story {
+    let mut generator = EventGenerator {
         seed: 30,
         events: vec![
-            (monday(0) - HOUR, Event::Found),
+            (monday(0) - HOUR, Event::Bootstrap),
             (monday(4), Event::Upgrade),
         ],
     };
-    (1..=30).for_each(|person| story.person(person));
+    (1..=30).for_each(|person| generator.person(person));
     for week in 0..WEEKS {
-        for what in [Entered::Deployments, Entered::Experiments, Entered::Help] {
-            let (at_us, count) = (story.moment(week), story.below(4) as u32);
-            let is_mistake = story.below(6) == 0;
+        for kind in [
+            NoteCategory::Deployments,
+            NoteCategory::Experiments,
+            NoteCategory::Help,
+        ] {
+            let (at_us, count) = (
+                generator.random_time(week),
+                generator.random_below(4) as u32,
+            );
+            let is_mistake = generator.random_below(6) == 0;
             if count > 0 {
-                story.add(
+                generator.add(
                     at_us,
                     Event::Note {
-                        what,
+                        kind,
                         count,
                         is_mistake,
                     },
                 );
             }
         }
-        let at_us = story.moment(week);
-        story.add(at_us, Event::ImportRun(7));
+        let at_us = generator.random_time(week);
+        generator.add(at_us, Event::ImportRun(7));
     }
-    story.events.sort_by_key(|(at_us, _)| *at_us);
-    story.events
+    generator.events.sort_by_key(|(at_us, _)| *at_us);
+    generator.events
 }

@@ -1,6 +1,6 @@
 //! The figures of the made-up company, worked out from its raw events by the rules of docs/adoption.md.
 
-use super::company::{DAY, Entered, Event, FOUNDERS, HOUR, MINUTE, monday, user};
+use super::company::{DAY, Event, FOUNDERS, HOUR, MINUTE, NoteCategory, monday, user};
 use coordinator_reports::adoption::AdoptionCounts;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,8 +8,8 @@ use std::ops::Range;
 type Events = [(u64, Event)];
 
 fn during<'a>(events: &'a Events, range: &Range<u64>) -> &'a Events {
-    let place = |edge_us: u64| events.partition_point(|(at_us, _)| *at_us < edge_us);
-    &events[place(range.start)..place(range.end)]
+    let index_of = |edge_us: u64| events.partition_point(|(at_us, _)| *at_us < edge_us);
+    &events[index_of(range.start)..index_of(range.end)]
 }
 
 fn users(events: &Events, range: &Range<u64>) -> BTreeSet<u64> {
@@ -27,7 +27,7 @@ fn engineers(events: &Events, range: &Range<u64>) -> BTreeSet<u64> {
     let mut people: BTreeSet<u64> = (1..=FOUNDERS).collect();
     for (at_us, event) in events {
         match event {
-            Event::Hire(person) | Event::SignOn(person) if *at_us < range.end => {
+            Event::Hire(person) | Event::SsoLogin(person) if *at_us < range.end => {
                 people.insert(*person)
             }
             Event::Leave(person) if *at_us <= range.start => people.remove(person),
@@ -44,7 +44,7 @@ fn deployments(events: &Events) -> Vec<(u64, u64)> {
         Event::Validated {
             person,
             version,
-            works: true,
+            succeeds: true,
         } if seen.insert((person, version)) => Some((*at_us, person)),
         _ => None,
     });
@@ -58,8 +58,7 @@ fn waits(events: &Events, range: &Range<u64>) -> Vec<u64> {
             .iter()
             .find(|(_, by)| *by == person)
             .filter(|one| range.contains(&one.0))?;
-        let is_login =
-            |event: &Event| matches!(*event, Event::Login(by) | Event::SignOn(by) if by == person);
+        let is_login = |event: &Event| matches!(*event, Event::Login(by) | Event::SsoLogin(by) if by == person);
         let (login_us, _) = events
             .iter()
             .find(|(at_us, event)| is_login(event) && at_us <= deployed_us)?;
@@ -97,16 +96,16 @@ fn count(
     for (_, event) in during(events, range) {
         match *event {
             Event::Run { logs: true, .. } | Event::Track(_) => counts.logged_experiments += 1,
-            Event::Ask(_) => counts.help_requests += 1,
+            Event::HelpRequest(_) => counts.help_requests += 1,
             Event::Run { gpu_milli: 1.., .. } => counts.unlogged_runs += 1,
             Event::Note {
-                what,
+                kind,
                 count,
                 is_mistake: false,
-            } => match what {
-                Entered::Deployments => counts.noted_deployments += u64::from(count),
-                Entered::Experiments => counts.noted_experiments += u64::from(count),
-                Entered::Help => counts.noted_help_requests += u64::from(count),
+            } => match kind {
+                NoteCategory::Deployments => counts.noted_deployments += u64::from(count),
+                NoteCategory::Experiments => counts.noted_experiments += u64::from(count),
+                NoteCategory::Help => counts.noted_help_requests += u64::from(count),
             },
             _ => {}
         }
@@ -115,7 +114,7 @@ fn count(
         let Event::Outside {
             person,
             hours,
-            minutes_an_hour,
+            minutes_per_hour,
         } = *event
         else {
             continue;
@@ -126,7 +125,7 @@ fn count(
             counts.outside_deployments += u64::from(range.contains(&long_lived_us));
             counts.outside_services +=
                 u64::from(long_lived_us < range.end && last_hour_us >= range.start);
-        } else if hours * minutes_an_hour >= 10 && range.contains(&last_hour_us) {
+        } else if hours * minutes_per_hour >= 10 && range.contains(&last_hour_us) {
             let meanwhile = during(events, &(*at_us..last_hour_us + HOUR));
             counts.outside_experiments += u64::from(
                 meanwhile
@@ -166,8 +165,8 @@ pub fn fourth_quarter(events: &Events) -> AdoptionCounts {
 
 /// Users, deployments and experiments in percent, hours to the first deployment, and requests for each person.
 pub fn figures(week: &AdoptionCounts) -> [Option<f64>; 5] {
-    let divided = |one: u64, by: u64| (by != 0).then(|| one as f64 / by as f64);
-    let percent = |part: u64, rest: u64| divided(part, part + rest).map(|share| share * 100.0);
+    let ratio = |one: u64, by: u64| (by != 0).then(|| one as f64 / by as f64);
+    let percent = |part: u64, rest: u64| ratio(part, part + rest).map(|share| share * 100.0);
     let unlogged = week.unlogged_runs + week.outside_experiments + week.noted_experiments;
     [
         percent(
@@ -180,8 +179,8 @@ pub fn figures(week: &AdoptionCounts) -> [Option<f64>; 5] {
         ),
         percent(week.logged_experiments, unlogged),
         week.median_first_deployment_us
-            .and_then(|us| divided(us, HOUR)),
-        divided(
+            .and_then(|us| ratio(us, HOUR)),
+        ratio(
             week.help_requests + week.noted_help_requests,
             week.active_person_weeks,
         ),
@@ -189,15 +188,15 @@ pub fn figures(week: &AdoptionCounts) -> [Option<f64>; 5] {
 }
 
 /// Each engineer to follow up, when they last did anything, and their GPU time outside the platform.
-pub fn absent(events: &Events, week: i64) -> Vec<(String, Option<u64>, u64)> {
+pub fn inactive_engineers(events: &Events, week: i64) -> Vec<(String, Option<u64>, u64)> {
     let four_weeks = monday(week - 3)..monday(week + 1);
-    let there = engineers(events, &(four_weeks.end - 1..four_weeks.end));
+    let employed = engineers(events, &(four_weeks.end - 1..four_weeks.end));
     let deployments = deployments(events);
     let describe = |&person: &u64| {
         let (mut last_us, mut gpu_us) = (None, 0);
         for (at_us, event) in during(events, &(0..four_weeks.end)) {
             match *event {
-                Event::SignOn(by)
+                Event::SsoLogin(by)
                 | Event::Login(by)
                 | Event::Track(by)
                 | Event::Run { person: by, .. }
@@ -212,18 +211,18 @@ pub fn absent(events: &Events, week: i64) -> Vec<(String, Option<u64>, u64)> {
                 Event::Outside {
                     person: by,
                     hours,
-                    minutes_an_hour,
+                    minutes_per_hour,
                 } if by == person => {
                     let within =
                         (0..hours).filter(|hour| four_weeks.contains(&(at_us + hour * HOUR)));
-                    gpu_us += within.count() as u64 * minutes_an_hour * MINUTE;
+                    gpu_us += within.count() as u64 * minutes_per_hour * MINUTE;
                 }
                 _ => {}
             }
         }
         (user(person), last_us, gpu_us)
     };
-    there
+    employed
         .difference(&users(events, &four_weeks))
         .map(describe)
         .collect()

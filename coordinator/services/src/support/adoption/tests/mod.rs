@@ -5,28 +5,28 @@ mod company;
 mod expected;
 mod player;
 
-use super::{Gathering, saved_by_sharing};
+use super::{FactCollector, saved_by_sharing};
 use company::{Event, HOUR, WEEKS, events, monday};
 use coordinator_reports::adoption::{AdoptionCounts, Period, PeriodReport, markdown};
 use player::Player;
 
 #[tokio::test]
-async fn every_figure_of_26_weekly_reports_equals_one_worked_out_from_raw_events() {
+async fn weekly_reports_match_reference_implementation() {
     let events = events();
     let zone = jiff::tz::TimeZone::get("Europe/Berlin").unwrap();
     let mut player = Player::new().await;
-    let mut to_come = events.iter().peekable();
+    let mut pending = events.iter().peekable();
     let mut reported = Vec::new();
     for week in 0..WEEKS {
         // Each report knows only the past, and the expected figures know everything: so no later event changes a week.
         let now_us = monday(week + 1) + 8 * HOUR;
-        while let Some((at_us, event)) = to_come.next_if(|(at_us, _)| *at_us < now_us) {
+        while let Some((at_us, event)) = pending.next_if(|(at_us, _)| *at_us < now_us) {
             player.play(*at_us, event);
         }
-        player.store().await;
+        player.flush().await;
         let period = Period::week("last", now_us, &zone).unwrap();
-        let gathering = Gathering::from_state(&player.state, &period, now_us);
-        let facts = gathering.with_store(&player.tracking).await.unwrap();
+        let collector = FactCollector::from_state(&player.state, &period, now_us);
+        let facts = collector.with_store(&player.tracking).await.unwrap();
         let report = PeriodReport::of(&facts, &period, true);
 
         let trend: Vec<_> = (week - 11..=week)
@@ -55,16 +55,16 @@ async fn every_figure_of_26_weekly_reports_equals_one_worked_out_from_raw_events
             .iter()
             .flat_map(|one| &one.people)
             .flatten();
-        let mut absent: Vec<_> = people
+        let mut inactive: Vec<_> = people
             .map(|one| {
                 let tried_us = one.last_tried.as_ref().map(|last| last.at_us);
                 (one.user.clone(), tried_us, one.off_platform_gpu_us)
             })
             .collect();
-        absent.sort();
+        inactive.sort();
         assert_eq!(
-            absent,
-            expected::absent(&events, week),
+            inactive,
+            expected::inactive_engineers(&events, week),
             "follow-up of week {week}"
         );
         let (active, all) = (now.active_engineers, now.engineers);
@@ -79,8 +79,8 @@ async fn every_figure_of_26_weekly_reports_equals_one_worked_out_from_raw_events
 
     let now_us = monday(WEEKS) + 8 * HOUR;
     let quarter = Period::quarter("2026-Q4", now_us, &zone).unwrap();
-    let gathering = Gathering::from_state(&player.state, &quarter, now_us);
-    let facts = gathering.with_store(&player.tracking).await.unwrap();
+    let collector = FactCollector::from_state(&player.state, &quarter, now_us);
+    let facts = collector.with_store(&player.tracking).await.unwrap();
     let report = PeriodReport::of(&facts, &quarter, true);
     assert_eq!(report.counts, expected::fourth_quarter(&events));
     assert_eq!(report.trend, reported[12..]);

@@ -1,17 +1,17 @@
 //! Plays the events of the made-up company as commands of the real state, and exports them to a real database.
 
-use super::company::{Entered, Event, FOUNDERS, HOUR, user};
+use super::company::{Event, FOUNDERS, HOUR, NoteCategory, user};
 use crate::support::help_requests;
-use coordinator_core::commands::{self, Command, Entry, MemberReport};
-use coordinator_core::people::{AdoptionNote, PersonDetails, Stay};
-use coordinator_core::runs::{EndKind, MemberEnd};
+use coordinator_core::commands::{self, Command, Entry, RankReport};
+use coordinator_core::people::{AdoptionNote, PersonDetails, Tenure};
+use coordinator_core::runs::{EndKind, RankEnd};
 use coordinator_core::state::{self, State};
 use coordinator_scheduler::plan;
 use coordinator_tracking::{Author, Database, Tracking};
 use platform_proto::http::HelpView;
 use platform_spec::{
-    FEATURE_LEVEL, MemberKey, MemberPhase, ModelName, NodeName, NoteKind, OffPlatformRow,
-    OutboxRecord, Policy, Role, RunId, TenantName, UserName, WorkloadSpec, user_actor,
+    FEATURE_LEVEL, ModelName, NodeName, NoteKind, OffPlatformRow, OutboxRecord, Policy, RankKey,
+    RankPhase, Role, RunId, TenantName, UserName, WorkloadSpec, user_actor,
 };
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ pub struct Player {
     journals: Vec<(String, u64, Value)>,
     local_runs: u64,
     /// Person and time of the requests for help that are not stored yet.
-    asked: Vec<(u64, u64)>,
+    pending_help: Vec<(u64, u64)>,
 }
 
 fn name(person: u64) -> UserName {
@@ -71,12 +71,12 @@ impl Player {
             runs: BTreeMap::new(),
             journals: Vec::new(),
             local_runs: 0,
-            asked: Vec::new(),
+            pending_help: Vec::new(),
         }
     }
 
     /// Stores what the exporter, the relays and the API would.
-    pub async fn store(&mut self) {
+    pub async fn flush(&mut self) {
         let records: Vec<OutboxRecord> = self.state.outbox().iter().cloned().collect();
         let through = self.tracking.export(&records).await.unwrap();
         self.apply(Command::AcknowledgeOutbox(commands::AcknowledgeOutbox {
@@ -98,7 +98,7 @@ impl Player {
                     .unwrap();
             });
         futures::future::join_all(appends).await;
-        for (person, asked_us) in self.asked.drain(..) {
+        for (person, asked_us) in self.pending_help.drain(..) {
             let request = HelpView {
                 id: asked_us + person,
                 user: user(person),
@@ -124,15 +124,15 @@ impl Player {
             command,
         };
         let events = self.state.apply(self.state.index() + 1, &entry);
-        let is_refused = matches!(events.first(), Some(state::Event::Rejected { .. }));
-        assert!(!is_refused, "{events:?} after {entry:?}");
+        let is_rejected = matches!(events.first(), Some(state::Event::Rejected { .. }));
+        assert!(!is_rejected, "{events:?} after {entry:?}");
         events
     }
 
     pub fn play(&mut self, at_us: u64, event: &Event) {
         self.now_us = at_us;
         match *event {
-            Event::Found => self.found(),
+            Event::Bootstrap => self.bootstrap(),
             Event::Upgrade => {
                 self.apply(Command::AdoptRules(commands::AdoptRules {
                     level: FEATURE_LEVEL,
@@ -143,8 +143,8 @@ impl Player {
                 self.import();
             }
             Event::Leave(person) => self.leave(person),
-            Event::SignOn(person) => self.sign_on(person),
-            Event::Ask(person) => self.asked.push((person, at_us)),
+            Event::SsoLogin(person) => self.sso_login(person),
+            Event::HelpRequest(person) => self.pending_help.push((person, at_us)),
             Event::Login(person) => {
                 self.apply_as(
                     person,
@@ -173,8 +173,8 @@ impl Player {
             Event::Validated {
                 person,
                 version,
-                works,
-            } => self.validated(person, version, works),
+                succeeds,
+            } => self.validated(person, version, succeeds),
             Event::Outside { .. } => {}
             Event::OutsideHour {
                 person,
@@ -193,14 +193,14 @@ impl Player {
                 self.apply(Command::KeepOffPlatform(commands::KeepOffPlatform { rows }));
             }
             Event::Note {
-                what,
+                kind,
                 count,
                 is_mistake,
-            } => self.note(what, count, is_mistake),
+            } => self.note(kind, count, is_mistake),
         }
     }
 
-    fn found(&mut self) {
+    fn bootstrap(&mut self) {
         let device = |index: u32| json!({"id": format!("gpu-{index}"), "index": index, "model": "A100", "memory_mib": 81_920, "simulated": true});
         let description = json!({
             "name": node(), "pool": "default", "boot_id": "1", "devices": (0..32).map(device).collect::<Vec<_>>(),
@@ -220,7 +220,7 @@ impl Player {
             "user_claim": "email", "groups_claim": "groups", "prompt": "", "token_life_ms": 60_000,
             "groups": [{"group": "ml", "tenant": "default", "role": Role::Member}],
         });
-        self.apply(Command::SetSignOn(commands::SetSignOn {
+        self.apply(Command::SetSignOn(commands::SetSso {
             policy_version: self.state.policy().version,
             settings: serde_json::from_value(settings).unwrap(),
             sealed_secret: None,
@@ -238,7 +238,7 @@ impl Player {
                     .collect(),
                 ..PersonDetails::default()
             },
-            stay: Stay {
+            stay: Tenure {
                 since_us: 0,
                 until_us: None,
             },
@@ -264,7 +264,7 @@ impl Player {
         }
     }
 
-    fn sign_on(&mut self, person: u64) {
+    fn sso_login(&mut self, person: u64) {
         let login = json!({
             "issuer": ISSUER, "profile": {"subject": user(person), "groups": ["ml"]},
             "suggested_name": user(person), "token": user(person), "hash": format!("{person:064}"),
@@ -272,12 +272,12 @@ impl Player {
         self.apply(Command::SignOn(serde_json::from_value(login).unwrap()));
     }
 
-    fn note(&mut self, what: Entered, count: u32, is_mistake: bool) {
+    fn note(&mut self, kind: NoteCategory, count: u32, is_mistake: bool) {
         let note = AdoptionNote {
-            kind: match what {
-                Entered::Deployments => NoteKind::Deployment,
-                Entered::Experiments => NoteKind::Experiment,
-                Entered::Help => NoteKind::Help,
+            kind: match kind {
+                NoteCategory::Deployments => NoteKind::Deployment,
+                NoteCategory::Experiments => NoteKind::Experiment,
+                NoteCategory::Help => NoteKind::Help,
             },
             count,
             at_us: self.now_us,
@@ -319,20 +319,20 @@ impl Player {
         let runs: Vec<RunId> = placements.iter().map(|placement| placement.run).collect();
         self.apply(Command::Place(commands::Place { placements }));
         for run in &runs {
-            self.report(*run, MemberPhase::Running, None);
+            self.report(*run, RankPhase::Running, None);
         }
         runs
     }
 
     fn end(&mut self, run: RunId, kind: EndKind) {
         let message = String::new();
-        self.report(run, MemberPhase::Ended, Some(MemberEnd { kind, message }));
+        self.report(run, RankPhase::Ended, Some(RankEnd { kind, message }));
     }
 
-    fn report(&mut self, run: RunId, phase: MemberPhase, end: Option<MemberEnd>) {
+    fn report(&mut self, run: RunId, phase: RankPhase, end: Option<RankEnd>) {
         let attempt = self.state.runs()[&run].last_attempt().unwrap();
-        let members = vec![MemberReport {
-            key: MemberKey {
+        let members = vec![RankReport {
+            key: RankKey {
                 run,
                 attempt: attempt.number,
                 member: 0,
@@ -385,11 +385,11 @@ impl Player {
     }
 
     /// A release that works is stopped again at once, to keep the GPUs free.
-    fn validated(&mut self, person: u64, version: u64, works: bool) {
+    fn validated(&mut self, person: u64, version: u64, succeeds: bool) {
         let release = &self.state.deployments()[&model(person)].releases[&version];
-        let code = i32::from(!works);
+        let code = i32::from(!succeeds);
         self.end(release.validation.unwrap(), EndKind::Exited { code });
-        if works {
+        if succeeds {
             let replicas = self.start_queued();
             self.apply(Command::StopServing(commands::StopServing {
                 model: model(person),

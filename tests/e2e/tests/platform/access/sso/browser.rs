@@ -88,14 +88,14 @@ impl Browser {
 
     /// Where a URL redirects to.
     #[track_caller]
-    pub fn next(&mut self, url: &str) -> String {
+    pub fn redirect_target(&mut self, url: &str) -> String {
         let page = self.get(url);
         page.location.clone().unwrap_or_else(|| panic!("{page:?}"))
     }
 
     /// Follows the provider's redirects and submits its forms as this person. Returns its last response: a redirect to the
     /// platform, or a page without a form.
-    pub fn at_provider(&mut self, url: &str, subject: &str) -> Page {
+    pub fn submit_provider_forms(&mut self, url: &str, subject: &str) -> Page {
         let mut page = self.get(url);
         loop {
             page = match (&page.location, between(&page.body, " action=\"", '"')) {
@@ -122,7 +122,7 @@ impl Browser {
     /// Logs in at the provider. Returns the address of the platform's callback, not yet opened.
     #[track_caller]
     pub fn authorize(&mut self, url: &str, subject: &str) -> String {
-        let page = self.at_provider(url, subject);
+        let page = self.submit_provider_forms(url, subject);
         page.location.clone().unwrap_or_else(|| panic!("{page:?}"))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! GPUs are simulated, so workers use gloo. All runs share the environment of `scripts/test-sdk --system`.
 
-use crate::nodes::docker::{IMAGE, with_engine};
+use crate::nodes::docker::{IMAGE, start_with_docker};
 use platform_e2e::{Cluster, Postgres, eventually, finish, skip};
 use serde_json::Value;
 use std::fs;
@@ -61,7 +61,7 @@ fn skip_run_ids(cluster: &Cluster) {
 fn copy_project(cluster: &Cluster, folder: &Path) {
     let files = fs::read_dir(folder).unwrap().map(Result::unwrap);
     for file in files.filter(|file| file.path().is_file()) {
-        fs::copy(file.path(), cluster.empty().join(file.file_name())).unwrap();
+        fs::copy(file.path(), cluster.work_folder().join(file.file_name())).unwrap();
     }
 }
 
@@ -86,8 +86,8 @@ fn show(cluster: &Cluster, run: &str) -> Value {
 
 /// The output of both nodes in the newest attempt.
 fn log(cluster: &Cluster, run: &str) -> String {
-    let of_node = |member| cluster.cli(&["logs", run, "--member", member]).stdout;
-    of_node("0") + &of_node("1")
+    let node_log = |member| cluster.cli(&["logs", run, "--member", member]).stdout;
+    node_log("0") + &node_log("1")
 }
 
 /// Waits until each text is in the log, which is returned.
@@ -201,12 +201,12 @@ fn resumes_at_step_6(line: &str) {
 }
 
 #[test]
-fn lightning_saves_at_a_stop_and_resumes() {
+fn lightning_checkpoints_on_preemption_and_resumes() {
     resumes_at_step_6("--gpus 1 with_lightning.py");
 }
 
 #[test]
-fn transformers_trainer_saves_at_a_stop_and_resumes() {
+fn transformers_trainer_checkpoints_on_preemption_and_resumes() {
     resumes_at_step_6("--gpus 1 --launcher accelerate with_trainer.py");
 }
 
@@ -241,7 +241,7 @@ fn stacks_show_every_rank_and_the_summary_shows_the_first_failure() {
 
 #[test]
 fn stacks_work_in_a_container() {
-    let Some(platform) = with_engine() else {
+    let Some(platform) = start_with_docker() else {
         return;
     };
     let script = "import time\ndef hang():\n    print('hanging')\n    time.sleep(1000)\nhang()\n";
@@ -268,11 +268,11 @@ fn launchers_start_one_worker_per_gpu() {
         return;
     };
     // The launcher only checks that DeepSpeed is installed.
-    let stubs = cluster.empty().join("stubs");
+    let stubs = cluster.work_folder().join("stubs");
     fs::create_dir(&stubs).unwrap();
     fs::write(stubs.join("deepspeed.py"), "").unwrap();
     let config = "distributed_type: 'NO'\nnum_processes: 1\nmixed_precision: bf16\n";
-    fs::write(cluster.empty().join("accelerate_config.yaml"), config).unwrap();
+    fs::write(cluster.work_folder().join("accelerate_config.yaml"), config).unwrap();
     for (launcher, last_worker) in [
         ("accelerate", "rank 3 of 4: bf16 --log x"),
         ("deepspeed", "rank 3 of 4: None --local_rank=1 --log x"),
