@@ -201,6 +201,6 @@ pub enum AgentError {
         reason: String,
     },
     /// The runs of the previous agent cannot be taken over.
-    #[error("cannot take over what runs on this node: {0}")]
+    #[error("failed to adopt the runs on this node: {0}")]
     Adoption(LaunchFailure),
 }

@@ -16,8 +16,10 @@ pub(crate) async fn exit_on_panic<T>(name: &str, work: impl Future<Output = T>) 
         Ok(output) => output,
         Err(_) => {
             // What panicked, and where, the panic itself has said on standard error.
-            tracing::error!("the agent's {name} panicked: the agent stops");
-            eprintln!("error: the agent stops: its {name} panicked; its runs go on");
+            tracing::error!("{name} panicked; stopping the agent");
+            eprintln!(
+                "error: the agent is stopping because its {name} panicked; runs are not affected"
+            );
             std::process::exit(EXIT_CODE);
         }
     }
@@ -36,13 +38,12 @@ mod tests {
         if std::env::var_os(CHILD_VARIABLE).is_some() {
             let runtime = tokio::runtime::Runtime::new().unwrap();
             runtime.block_on(async {
-                let task = exit_on_panic("relay", async { panic!("a defect") });
+                let task = exit_on_panic("relay", async { panic!("injected panic") });
                 tokio::spawn(task).await.unwrap()
             })
         }
-        let output = run_in_subprocess(
-            "critical_task::tests::a_loop_that_panics_ends_the_process_with_its_reason",
-        );
+        let output =
+            run_in_subprocess("critical_task::tests::task_panic_exits_process_with_reason");
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(EXIT_CODE), "{stderr}");
         assert!(stderr.contains("its relay panicked"), "{stderr}");
@@ -54,9 +55,7 @@ mod tests {
             let runtime = tokio::runtime::Runtime::new().unwrap();
             runtime.block_on(exit_on_panic("relay", relay::run_with_panicking_pass()))
         }
-        let output = run_in_subprocess(
-            "critical_task::tests::a_pass_of_the_relay_that_panics_ends_the_process_too",
-        );
+        let output = run_in_subprocess("critical_task::tests::relay_pass_panic_exits_process");
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(EXIT_CODE), "{stderr}");
     }

@@ -64,7 +64,7 @@ pub async fn compile(folder: &Path, python: &Path) {
     command.args(["-I", "-S", "-m", "compileall", "-q"]);
     command.arg(folder);
     if let Err(error) = subprocess::run(&mut command, "").await {
-        tracing::debug!(%error, "the SDK stays without bytecode");
+        tracing::debug!(%error, "failed to precompile the SDK");
     }
 }
 

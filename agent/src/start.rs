@@ -236,9 +236,8 @@ impl NodeAddresses {
             },
             AgentAuth::Certificate(member) => {
                 let local = member.local_address().await;
-                let local = local.inspect_err(
-                    |error| tracing::warn!(%error, "no way to the coordinators is known"),
-                );
+                let local = local
+                    .inspect_err(|error| tracing::warn!(%error, "no route to the coordinators"));
                 let local = local.ok();
                 Self {
                     local,
@@ -318,7 +317,7 @@ async fn open_gateway_listener(
         Arc::new(transfer),
     );
     let listener = listener.await.inspect_err(|error| {
-        tracing::warn!(%error, "models served here can be asked from this machine alone");
+        tracing::warn!(%error, "failed to open the gateway listener: replicas are reachable only from this machine");
     });
     listener.ok()
 }

@@ -74,7 +74,7 @@ impl Launcher {
         };
         match connection.read_response() {
             Response::Table(table) => (connection, table),
-            Response::Events(events) => panic!("the table comes first: {events:?}"),
+            Response::Events(events) => panic!("expected the process table first, got {events:?}"),
         }
     }
 
@@ -146,7 +146,7 @@ impl Connection {
             }
             let mut chunk = [0; 65_536];
             let read = self.stream.read(&mut chunk).unwrap();
-            assert!(read > 0, "the launcher hung up");
+            assert!(read > 0, "the launcher closed the connection");
             self.input.extend_from_slice(&chunk[..read]);
         }
     }
@@ -296,7 +296,10 @@ fn process_group_is_killed_when_leader_exits() {
     let proc_path = Path::new("/proc").join(log.trim()).join("cmdline");
     // A zombie has an empty command line until its new parent reaps it.
     while fs::read(&proc_path).is_ok_and(|cmdline| !cmdline.is_empty()) {
-        assert!(Instant::now() < deadline, "it still lives");
+        assert!(
+            Instant::now() < deadline,
+            "the child process is still running"
+        );
         std::thread::yield_now();
     }
 }
@@ -316,7 +319,10 @@ fn launcher_crash_kills_workloads_and_successor_reports_them_lost() {
     let proc = Path::new("/proc").join(running.process.to_string());
     let deadline = Instant::now() + Duration::from_secs(60);
     while fs::read(proc.join("cmdline")).is_ok_and(|cmdline| !cmdline.is_empty()) {
-        assert!(Instant::now() < deadline, "it outlived the launcher");
+        assert!(
+            Instant::now() < deadline,
+            "the workload outlived the launcher"
+        );
         std::thread::yield_now();
     }
     launcher.process = Launcher::spawn(launcher.folder.path());
@@ -412,7 +418,10 @@ fn service_stop_lets_runs_save_and_marks_them_lost() {
         };
         let proc_path = Path::new("/proc").join(running.process.to_string());
         while fs::read(proc_path.join("cmdline")).is_ok_and(|cmdline| !cmdline.is_empty()) {
-            assert!(Instant::now() < deadline, "it outlived the service");
+            assert!(
+                Instant::now() < deadline,
+                "the workload outlived the service"
+            );
             std::thread::yield_now();
         }
     }

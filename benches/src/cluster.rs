@@ -91,7 +91,9 @@ impl Coordinators {
                 .cli(&["cluster", "snapshot", "save", &file, "--json"])
                 .json()
         });
-        saved.await?["runs"].as_u64().context("no count")
+        saved.await?["runs"]
+            .as_u64()
+            .context("snapshot output has no run count")
     }
 
     /// Does something with the cluster's processes, beside those who ask it.

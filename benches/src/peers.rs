@@ -15,7 +15,10 @@ const MEASURE_DURATION: Duration = Duration::from_secs(2);
 /// CPU time that a process has used: the same on a busy machine as on a quiet one, but for its caches.
 pub fn cpu_seconds(process: u32) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let after_name = stat.rsplit_once(") ").context("no stat")?.1;
+    let after_name = stat
+        .rsplit_once(") ")
+        .context("malformed /proc/PID/stat")?
+        .1;
     let fields: Vec<&str> = after_name.split(' ').collect();
     let ticks: f64 = fields[11].parse::<f64>()? + fields[12].parse::<f64>()?;
     Ok(ticks / TICKS_PER_SECOND)

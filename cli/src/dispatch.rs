@@ -142,7 +142,7 @@ fn block_on(
         .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()
-        .map_err(|error| Failure::error(format!("cannot start: {error}")))?;
+        .map_err(|error| Failure::error(format!("failed to start the async runtime: {error}")))?;
     let outcome = runtime.block_on(future);
     // A thread that waits for a driver which hangs would never end.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);

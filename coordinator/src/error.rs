@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 pub enum CoordinatorError {
     /// It would have been reachable from other machines, in clear text.
     #[error(
-        "will not listen on {address}: it is not a loopback address, and only a member of a cluster has TLS"
+        "cannot listen on {address}: it is not a loopback address, and only cluster members use TLS"
     )]
     NotLoopback {
         /// Asked for.
@@ -28,18 +28,18 @@ pub enum CoordinatorError {
     #[error(transparent)]
     File(#[from] FileError),
     /// The replicated log.
-    #[error("the log cannot be opened: {0}")]
+    #[error("failed to open the Raft log: {0}")]
     Log(#[from] StoreError),
     /// The tracking store.
-    #[error("the tracking store cannot be opened: {0}")]
+    #[error("failed to open the tracking store: {0}")]
     Tracking(#[from] coordinator_tracking::TrackingError),
     /// The artifact store.
-    #[error("the artifact store cannot be opened: {0}")]
+    #[error("failed to open the artifact store: {0}")]
     Blobs(#[from] coordinator_tracking::BlobError),
     /// Its standing in a cluster.
     #[error(transparent)]
     Member(#[from] Box<member::MemberError>),
     /// It could not become ready.
-    #[error("the coordinator could not become ready: {0}")]
+    #[error("failed to start the coordinator: {0}")]
     Start(String),
 }

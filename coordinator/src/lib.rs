@@ -127,8 +127,8 @@ pub async fn start(
     let mut tracking = Tracking::open(config.database.as_ref().unwrap_or(&local_database)).await?;
     if member.is_some() && config.database.is_none() {
         tracing::warn!(
-            "the coordinators of this cluster share no database: each keeps the experiments and books of \
-             the time in which it leads; start each with --database"
+            "the coordinators of this cluster share no database: each stores experiments and costs only \
+             while it is leader; start each with --database"
         );
         tracking = tracking.into_partial();
     }
@@ -215,7 +215,7 @@ pub async fn start(
             .spawn(async move { member::maintain(member, member_driver, member_shutdown).await });
     }
     let server = tokio::spawn(listener::serve(listener, tls, router, shutdown.clone()));
-    tracing::info!(%address, "the coordinator serves");
+    tracing::info!(%address, "coordinator listening");
     Ok(Coordinator {
         address,
         admin_token: tokens.admin,

@@ -36,7 +36,7 @@ pub struct CoordinatorClient {
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// It said no.
-    #[error("it answered {status}: {message}")]
+    #[error("the coordinator returned {status}: {message}")]
     Rejected {
         /// What.
         status: StatusCode,
@@ -75,7 +75,9 @@ impl CoordinatorClient {
         }
         let mut bearer =
             HeaderValue::try_from(format!("Bearer {}", config.token)).map_err(|_| {
-                invalid("the token holds characters that no header can carry".to_owned())
+                invalid(
+                    "the token contains characters that are invalid in an HTTP header".to_owned(),
+                )
             })?;
         bearer.set_sensitive(true);
         Ok(Self {
@@ -139,7 +141,7 @@ impl CoordinatorClient {
                     tenant: whoami.tenant,
                 })),
                 Err(error) => {
-                    tracing::warn!(%error, "the coordinator says who calls in a way that is not understood");
+                    tracing::warn!(%error, "failed to parse the coordinator's whoami response");
                     Validation::Unavailable
                 }
             },
@@ -147,7 +149,7 @@ impl CoordinatorClient {
                 Validation::Rejected
             }
             Err(error) => {
-                tracing::debug!(%error, "nobody says who calls");
+                tracing::debug!(%error, "failed to validate a token with the coordinator");
                 Validation::Unavailable
             }
         }

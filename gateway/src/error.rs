@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 pub enum GatewayError {
     /// Others could read tokens on their way.
     #[error(
-        "{address} is not on loopback, and without a certificate tokens would be sent in the clear"
+        "{address} is not a loopback address, and without a certificate tokens would be sent in the clear"
     )]
     NotLoopback {
         /// Asked for.
@@ -22,7 +22,7 @@ pub enum GatewayError {
         source: std::io::Error,
     },
     /// It cannot be asked at all.
-    #[error("the coordinator at {url} cannot be asked: {reason}")]
+    #[error("invalid settings for the coordinator at {url}: {reason}")]
     Coordinator {
         /// Given.
         url: String,
@@ -30,12 +30,12 @@ pub enum GatewayError {
         reason: String,
     },
     /// It does not belong to its key, or is none.
-    #[error("the certificate cannot be shown: {0}")]
+    #[error("failed to load the TLS certificate: {0}")]
     Certificate(#[from] platform_transport::TransportError),
     /// The process may have no more threads or files.
     #[error("cannot start the gateway's threads: {0}")]
     Threads(std::io::Error),
     /// The kernel gave no randomness.
-    #[error("no random name: {0}")]
+    #[error("failed to generate a random gateway id: {0}")]
     Randomness(getrandom::Error),
 }

@@ -91,7 +91,7 @@ pub async fn start(
             let _ = task.await;
         }
     });
-    tracing::info!(%address, "the gateway serves");
+    tracing::info!(%address, "gateway listening");
     Ok(Gateway { address, server })
 }
 

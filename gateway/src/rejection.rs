@@ -56,22 +56,23 @@ impl Rejection {
         };
         Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", message)
             .allowed("Authorization: Bearer TOKEN")
-            .hint("a token of the platform opens its models: platform tokens create")
+            .hint("use a platform token; create one with: platform tokens create")
     }
 
     /// The coordinator cannot be asked who calls.
     pub fn auth_unavailable() -> Self {
-        Self::unavailable("the coordinator cannot be asked whom this token speaks for")
-            .hint("tokens that were used within the last minutes go on working; try again later")
+        Self::unavailable("cannot validate the token: the coordinator is unavailable")
+            .hint("tokens used in the last few minutes still work; try again later")
     }
 
     /// The tenant sends more than it may.
     pub fn rate_limited(tenant: &str, per_second: u32, wait: Duration) -> Self {
-        let message = format!("{tenant} sends more than {per_second} requests a second");
+        let message =
+            format!("tenant {tenant} exceeded the rate limit of {per_second} requests per second");
         Self {
             retry_after_s: Some(wait.as_secs() + 1),
             ..Self::new(StatusCode::TOO_MANY_REQUESTS, "refused", message)
-                .allowed(format!("{per_second} requests a second for each tenant"))
+                .allowed(format!("{per_second} requests per second per tenant"))
                 .hint("send several rows in one request")
         }
     }
@@ -79,8 +80,8 @@ impl Rejection {
     /// The gateway has as many requests in progress as it can take.
     pub fn overloaded(max_requests: u32) -> Self {
         Self::unavailable("this gateway has too many requests in progress")
-            .allowed(format!("{max_requests} requests at once"))
-            .hint("nothing was begun: try again in a moment")
+            .allowed(format!("{max_requests} concurrent requests"))
+            .hint("the request was not processed; try again in a moment")
     }
 
     /// The request has too many headers.
@@ -103,7 +104,7 @@ impl Rejection {
                 error.to_string(),
             )
             .allowed(format!("{bytes} bytes"))
-            .hint("send fewer rows at once"),
+            .hint("send fewer rows per request"),
             BodyError::Incomplete => {
                 Self::new(StatusCode::BAD_REQUEST, "invalid", error.to_string())
             }
@@ -114,7 +115,7 @@ impl Rejection {
     pub fn invalid_path(path: &str) -> Self {
         let message = format!("the path {:?} is malformed", truncate(path));
         Self::new(StatusCode::BAD_REQUEST, "invalid", message)
-            .allowed("/NAME or /NAME/vN, and what follows")
+            .allowed("/NAME or /NAME/vN, optionally followed by a path")
     }
 
     /// The body took too long to come.
@@ -122,7 +123,7 @@ impl Rejection {
         Self::new(
             StatusCode::REQUEST_TIMEOUT,
             "invalid",
-            "the body did not come in time",
+            "timed out reading the request body",
         )
     }
 
@@ -137,15 +138,15 @@ impl Rejection {
         };
         match reason {
             RouteError::NoTable => {
-                Self::unavailable("this gateway has not heard yet what is served")
-                    .hint("is the coordinator up? try again in a moment")
+                Self::unavailable("the gateway has not received a routing table yet")
+                    .hint("check that the coordinator is running, and try again in a moment")
             }
             RouteError::NoModel(served) if served.is_empty() => Self::new(
                 StatusCode::NOT_FOUND,
                 "not-found",
                 format!("no model {model:?} is served"),
             )
-            .allowed("none: nothing is served")
+            .allowed("none: no models are deployed")
             .hint("serve a registered model with: platform deploy NAME"),
             RouteError::NoModel(served) => Self::new(
                 StatusCode::NOT_FOUND,
@@ -162,15 +163,13 @@ impl Rejection {
                     .hint("see its versions with: platform models show NAME")
             }
             RouteError::NotReady(served) if target.version.is_none() && !served.is_empty() => {
-                Self::unavailable(format!(
-                    "no version of {model} that takes production traffic is ready"
-                ))
-                .allowed(versions(served))
-                .hint("try again in a moment, or ask a version by its name")
+                Self::unavailable(format!("no production version of {model} is ready"))
+                    .allowed(versions(served))
+                    .hint("try again in a moment, or request a specific version")
             }
             RouteError::NotReady(_) | RouteError::AllTried => {
                 Self::unavailable(format!("no replica of {model} is ready"))
-                    .hint("they may just be starting; try again in a moment")
+                    .hint("replicas may still be starting; try again in a moment")
             }
         }
     }
@@ -180,30 +179,31 @@ impl Rejection {
         let model = truncate(target.model);
         match failure {
             Failure::NoConnection | Failure::AgentDown | Failure::NotTaken | Failure::Refused => {
-                Self::unavailable(format!("no replica of {model} took the request"))
-                    .hint("nothing was begun: try again in a moment")
+                Self::unavailable(format!("no replica of {model} accepted the request"))
+                    .hint("the request was not processed; try again in a moment")
             }
             Failure::NoAnswer => Self::new(
                 StatusCode::BAD_GATEWAY,
                 "unavailable",
-                format!("the replica of {model} broke off before it answered"),
+                format!("the replica of {model} closed the connection before responding"),
             )
-            .hint("it may have begun with the request: send it again only if that does no harm"),
+            .hint("the request may have been processed; retry only if it is safe to repeat"),
             Failure::Silent => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "unavailable",
-                format!("{model} did not answer in time"),
+                format!("timed out waiting for a response from {model}"),
             )
-            .hint("it may still be at it; send fewer rows at once, or have a text streamed"),
+            .hint("the model may still be processing the request; send fewer rows per request, or use streaming \
+             for text generation"),
         }
     }
 
     /// A replica's own program ended while it had the request.
     pub fn replica_crashed(target: &RequestTarget<'_>, cause: &str) -> Self {
         let model = truncate(target.model);
-        let message = format!("the replica of {model} ended before it answered: {cause}");
+        let message = format!("the replica of {model} crashed before responding: {cause}");
         Self::new(StatusCode::BAD_GATEWAY, "unavailable", message).hint(format!(
-            "the request may be the cause; what it wrote: platform deployments logs {model}"
+            "the request may have caused the crash; see the logs with: platform deployments logs {model}"
         ))
     }
 

@@ -111,7 +111,7 @@ impl Shared {
                 tracing::warn!(
                     replica = replica.id,
                     endpoint = replica.endpoint,
-                    "no way to this replica"
+                    "skipping replica: unsupported endpoint or no client certificate"
                 );
             }
             endpoint.map(ConnectionPool::new)

@@ -51,7 +51,7 @@ impl FrameDecoder {
         };
         if length > MAX_FRAME_BYTES {
             return Err(FrameError(format!(
-                "a message of {length} bytes, where at most {MAX_FRAME_BYTES} are taken"
+                "message of {length} bytes exceeds the limit of {MAX_FRAME_BYTES} bytes"
             )));
         }
         if rest.len() < length {

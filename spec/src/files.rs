@@ -9,13 +9,13 @@ pub fn check_path(path: &str) -> Result<(), String> {
     let truncated = || path.chars().take(80).collect::<String>();
     if path.is_empty() || path.len() > 1024 {
         return Err(format!(
-            "a path has {} bytes, allowed are 1 to 1024",
+            "path must be 1 to 1024 bytes long, got {}",
             path.len()
         ));
     }
     if path.chars().any(|c| c.is_control() || c == '\\') {
         return Err(format!(
-            "path {:?} has a control character or a backslash",
+            "path {:?} contains a control character or a backslash",
             truncated()
         ));
     }
@@ -30,7 +30,10 @@ pub fn check_path(path: &str) -> Result<(), String> {
     }
     // `C:x` is a drive elsewhere.
     if path.as_bytes().get(1) == Some(&b':') {
-        return Err(format!("path {:?} names a drive", truncated()));
+        return Err(format!(
+            "path {:?} must not start with a drive letter",
+            truncated()
+        ));
     }
     Ok(())
 }

@@ -150,7 +150,7 @@ macro_rules! name_type {
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 let text = std::borrow::Cow::<str>::deserialize(deserializer)?;
-                Self::new(&text).map_err(|error| D::Error::custom(format!("{error}: allowed are {}", error.allowed)))
+                Self::new(&text).map_err(|error| D::Error::custom(format!("{error}: expected {}", error.allowed)))
             }
         }
     };
@@ -316,7 +316,7 @@ mod tests {
             "gpu-node-0000012b",
             "gpu-node-0000013",
         ];
-        let name = |text| NodeName::new(text).expect("a good name");
+        let name = |text| NodeName::new(text).expect("the name should be valid");
         for (one, other) in texts
             .iter()
             .flat_map(|one| texts.map(|other| (*one, other)))

@@ -164,7 +164,11 @@ mod tests {
             .with_timeout(forever);
         let uri = Uri::from_static("https://coordinator");
         any.call(uri.clone()).await.unwrap();
-        assert_eq!(any.current.load(Ordering::Relaxed), 2, "it stays with that");
+        assert_eq!(
+            any.current.load(Ordering::Relaxed),
+            2,
+            "the connector should stick to the working address"
+        );
         drop(open);
         let none = any.with_addresses(addresses[..1].to_vec());
         assert!(none.clone().call(uri).await.is_err());

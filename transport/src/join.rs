@@ -64,7 +64,7 @@ pub enum CallError {
     #[error("{}", .0.message)]
     Rejected(Box<ErrorBody>),
     /// Nobody answered, or not in a way that we know.
-    #[error("no answer from {address}: {reason}")]
+    #[error("request to {address} failed: {reason}")]
     Unavailable {
         /// Asked.
         address: String,
@@ -119,7 +119,7 @@ async fn call_with_headers<T: DeserializeOwned>(
     }
     match serde_json::from_slice(&bytes) {
         Ok(body) => Err(CallError::Rejected(Box::new(body))),
-        Err(_) => Err(unavailable(format!("it answered {status}"))),
+        Err(_) => Err(unavailable(format!("unexpected status {status}"))),
     }
 }
 

@@ -24,7 +24,7 @@ pub async fn connect_unix_socket(path: &Path) -> io::Result<UnixStream> {
         Mode::empty(),
     )?;
     if FileType::from_raw_mode(fstat(&fd)?.st_mode) != FileType::Socket {
-        let reason = format!("{} is no socket", path.display());
+        let reason = format!("{} is not a socket", path.display());
         return Err(io::Error::new(io::ErrorKind::ConnectionRefused, reason));
     }
     UnixStream::connect(format!("/proc/self/fd/{}", fd.as_raw_fd())).await

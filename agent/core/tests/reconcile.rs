@@ -304,7 +304,11 @@ fn checkpoint_or_cancellation_sends_sigterm_immediately() {
     };
     let mut saved = stopping();
     saved.record_checkpoint(key(1), 9 * SECOND, at(11 * SECOND));
-    assert_eq!(signals(&saved.tick(at(11 * SECOND))), [], "that was before");
+    assert_eq!(
+        signals(&saved.tick(at(11 * SECOND))),
+        [],
+        "checkpoint predates warning"
+    );
     saved.record_checkpoint(key(1), 12 * SECOND, at(12 * SECOND));
     assert_eq!(saved.next_wake_us(), Some(12 * SECOND));
     let actions = saved.tick(at(12 * SECOND));
@@ -345,7 +349,11 @@ fn agent_restart_preserves_stop_and_save_deadline() {
     };
     let (mut saved, _) = adopted(exited(0), 2);
     let ended = report(&mut saved, 3 * SECOND).unwrap();
-    assert_eq!(ended.end, Some(End::Stopped), "it saved and ended well");
+    assert_eq!(
+        ended.end,
+        Some(End::Stopped),
+        "a clean exit is still a stop"
+    );
     let (mut saving, sent) = adopted(started(0), 40);
     assert_eq!(sent, [Signal::Warn(WarningSignal::User2)]);
     saving
@@ -457,7 +465,11 @@ fn checks_for_hang_two_minutes_after_sigkill() {
     for seconds in 2..=130 {
         let actions = core.tick(at(seconds * SECOND));
         if actions.contains(&Action::CheckHung(key(1))) {
-            assert_eq!(signals(&actions), [Signal::Kill], "it may yet help");
+            assert_eq!(
+                signals(&actions),
+                [Signal::Kill],
+                "SIGKILL is still retried"
+            );
             examined_at.push(seconds);
         }
     }
@@ -621,7 +633,7 @@ fn agent_restart_does_not_extend_grace_past_lease() {
         }
         core.observe(key(1), exited(0), at(killed_at));
         let ended = report(&mut core, killed_at + SECOND).unwrap();
-        assert_eq!(ended.end, Some(End::Stopped), "it keeps its cause");
+        assert_eq!(ended.end, Some(End::Stopped), "stop cause is preserved");
     }
 }
 
@@ -841,7 +853,7 @@ proptest! {
                     let before = core.assignment(key(run)).map(|held| held.epoch);
                     let actions = core.apply_desired(desired_state(vec![wanted]), at(now)).unwrap();
                     if before.is_some_and(|before| epoch < before) {
-                        prop_assert!(actions.is_empty(), "a stale epoch acted");
+                        prop_assert!(actions.is_empty(), "a stale epoch caused actions");
                         prop_assert_eq!(core.assignment(key(run)).map(|held| held.epoch), before);
                     }
                     actions
@@ -887,7 +899,7 @@ proptest! {
                     if let Some((sequence, reports)) = core.next_report(at(now)) {
                         for report in &reports {
                             let before = ended.get(&report.key);
-                            prop_assert!(before.is_none() || before == report.end.as_ref(), "an end changed");
+                            prop_assert!(before.is_none() || before == report.end.as_ref(), "a reported end changed");
                             if let Some(end) = &report.end {
                                 ended.insert(report.key, end.clone());
                             }
@@ -908,19 +920,19 @@ proptest! {
                     Action::Start(key) => {
                         *starts.entry(key).or_default() += 1;
                         // One life for each key and epoch: a later epoch of a retired key is another allocation.
-                        prop_assert!(alive.insert(key), "started while it may live");
+                        prop_assert!(alive.insert(key), "started while still alive");
                     }
                     Action::Retire(key) => {
-                        prop_assert!(!alive.contains(&key), "retired while it may live");
+                        prop_assert!(!alive.contains(&key), "retired while still alive");
                     }
                     Action::Ended(key) => {
                         prop_assert!(end_emitted.insert(key));
-                        prop_assert!(!alive.contains(&key), "ended while it may live");
+                        prop_assert!(!alive.contains(&key), "reported as ended while still alive");
                     }
                     _ => {}
                 }
             }
-            prop_assert!(starts.values().all(|count| *count <= 1), "two starts of one key");
+            prop_assert!(starts.values().all(|count| *count <= 1), "a rank started twice");
         }
         // Heal: everything ends and a session opens; every end held must be said on it.
         for key in std::mem::take(&mut alive) {
@@ -933,6 +945,6 @@ proptest! {
             reported.extend(reports.iter().map(|report| report.key));
             core.acknowledge(sequence);
         }
-        prop_assert!(held.iter().all(|key| reported.contains(key)), "an end was never said");
+        prop_assert!(held.iter().all(|key| reported.contains(key)), "an end was never reported");
     }
 }

@@ -262,7 +262,7 @@ proptest! {
                     if let Some((sequence, reports)) = core.next_report(at(now)) {
                         in_flight.push(sequence);
                         reported = reports[0].endpoint.clone();
-                        prop_assert!(!is_stopped || reported.is_empty(), "open after its stop");
+                        prop_assert!(!is_stopped || reported.is_empty(), "endpoint is open after a stop");
                     }
                     Vec::new()
                 }

@@ -88,7 +88,7 @@ impl PulledImages {
                 Ok(true) => self.usage.forget(&image),
                 // A run has it still.
                 Ok(false) => {}
-                Err(error) => tracing::warn!(image, %error, "cannot remove an old image"),
+                Err(error) => tracing::warn!(image, %error, "failed to evict an image"),
             }
         }
     }

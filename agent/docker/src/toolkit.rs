@@ -57,11 +57,11 @@ fn check_version(printed: Option<String>) -> Result<(), LaunchFailure> {
         return Ok(());
     }
     let found = found.map_or_else(
-        || format!("{PROGRAM} is not there"),
+        || format!("{PROGRAM} was not found"),
         |[major, minor, patch]| format!("NVIDIA's container toolkit is {major}.{minor}.{patch}"),
     );
     Err(LaunchFailure::node(format!(
-        "{found}, and a container gets GPUs by 1.17.8 or later alone: before that an image could take the node \
+        "{found}, but GPU containers require 1.17.8 or later: older versions allow a container escape \
          (CVE-2025-23266); install nvidia-container-toolkit"
     )))
 }
@@ -99,7 +99,7 @@ mod tests {
             super::check_version(None)
                 .unwrap_err()
                 .message
-                .contains("is not there")
+                .contains("was not found")
         );
     }
 }

@@ -76,7 +76,10 @@ fn is_non_regular(folder: &Dir, name: &str) -> bool {
 
 /// Something is there that is no file and does not give way: what belongs there can never be written.
 fn not_regular_error(name: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{name} is no file"))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("{name} is not a regular file"),
+    )
 }
 
 fn open_regular(

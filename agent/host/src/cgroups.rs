@@ -36,7 +36,7 @@ pub fn enable_controllers(top: &Path, group: &Path, controllers: &[&str]) {
                     .open(folder.join(SUBTREE_CONTROL));
                 let written = file.and_then(|mut file| writeln!(file, "+{name}"));
                 if let Err(error) = written {
-                    tracing::debug!(group = %folder.display(), name, %error, "a controller is not handed on");
+                    tracing::debug!(group = %folder.display(), name, %error, "failed to enable a cgroup controller");
                 }
             }
         }

@@ -293,16 +293,16 @@ mod tests {
             .unwrap();
         let own = format!("/proc/{}", sleeping.id());
         let hangs = || are_hung(|process| process == Path::new(&own));
-        assert!(!hangs(), "it sleeps");
+        assert!(!hangs(), "a sleeping process is not hung");
         // What is frozen there dies of nothing, as in a driver that never answers.
         fs::write(group.join("cgroup.procs"), sleeping.id().to_string()).unwrap();
         fs::write(group.join("freezer.state"), "FROZEN").unwrap();
-        assert!(!hangs(), "nobody has killed it");
+        assert!(!hangs(), "the process has not been killed yet");
         sleeping.kill().unwrap();
         assert!(hangs());
         fs::write(group.join("freezer.state"), "THAWED").unwrap();
         sleeping.wait().unwrap();
-        assert!(!hangs(), "it is gone");
+        assert!(!hangs(), "the process has exited");
         fs::remove_dir(&group).unwrap();
     }
 

@@ -31,7 +31,7 @@ async fn run_with_timeout(
         }
         child.wait_with_output().await
     };
-    let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "it hangs");
+    let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "timed out");
     tokio::time::timeout(limit, ended)
         .await
         .unwrap_or_else(|_| Err(timed_out()))
@@ -46,7 +46,7 @@ mod tests {
         let mut command = Command::new("sh");
         command.args(["-c", "read said; echo \"$said\"; exit 3"]);
         let output = run(command.stdout(Stdio::piped()), "hello\n").await;
-        let output = output.expect("it runs");
+        let output = output.expect("the command should run");
         assert_eq!(output.stdout, b"hello\n");
         assert_eq!(output.status.code(), Some(3));
     }
@@ -56,6 +56,6 @@ mod tests {
         let mut command = Command::new("sleep");
         let result = run_with_timeout(Duration::from_millis(1), command.arg("1000"), "").await;
         let kind = result.map_err(|error| error.kind());
-        assert_eq!(kind.expect_err("it hangs"), io::ErrorKind::TimedOut);
+        assert_eq!(kind.expect_err("should time out"), io::ErrorKind::TimedOut);
     }
 }

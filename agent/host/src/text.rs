@@ -17,7 +17,7 @@ pub enum DecodeError {
         line: usize,
     },
     /// It begins as UTF-16 and does not go on so, for instance because a shell has appended UTF-8.
-    #[error("it begins as UTF-16 text and goes on in another encoding")]
+    #[error("the file starts as UTF-16 and continues in another encoding")]
     Mixed,
 }
 

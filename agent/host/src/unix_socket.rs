@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 /// A path to the socket that fits into the 108 bytes of a socket address, however deep the folder is.
 /// The returned file keeps it valid.
 pub fn short_path(socket: &Path) -> std::io::Result<(std::fs::File, PathBuf)> {
-    let name = socket
-        .file_name()
-        .ok_or_else(|| std::io::Error::other(format!("{} names no socket", socket.display())))?;
+    let name = socket.file_name().ok_or_else(|| {
+        std::io::Error::other(format!("invalid socket path {}", socket.display()))
+    })?;
     let parent = match socket.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),

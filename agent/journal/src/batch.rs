@@ -362,7 +362,11 @@ mod tests {
         };
         assert_eq!(sent_with(Lookahead::Sequence(3)), [0; 0], "damaged");
         assert_eq!(sent_with(Lookahead::Sequence(400_001)), [2, 400_000]);
-        assert_eq!(sent_with(Lookahead::End), [2, 400_000], "it passes nothing");
+        assert_eq!(
+            sent_with(Lookahead::End),
+            [2, 400_000],
+            "a final jump is accepted"
+        );
         // No line behind this one could prove it.
         let absurd = build_batch(tags(u64::MAX).as_bytes(), 1, Lookahead::Unknown);
         assert_eq!((absurd.deferred_from, absurd.skipped.len()), (None, 1));

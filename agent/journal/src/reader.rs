@@ -246,7 +246,10 @@ fn to_line_end(file: &mut File) -> io::Result<Option<u64>> {
 }
 
 fn unterminated_line() -> io::Error {
-    io::Error::new(io::ErrorKind::FileTooLarge, "it has a line without an end")
+    io::Error::new(
+        io::ErrorKind::FileTooLarge,
+        "the journal has an unterminated line",
+    )
 }
 
 /// What stands for a line of which only the beginning was read.
@@ -372,7 +375,7 @@ mod tests {
         assert_eq!(
             cursor.offset,
             (text.len() - long.len()) as u64,
-            "a torn line waits"
+            "a partial line is deferred"
         );
     }
 

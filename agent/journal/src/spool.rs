@@ -459,7 +459,7 @@ mod tests {
         let tags = |s: u64| format!("{{\"s\":{s},\"k\":\"tags\",\"tags\":{{}}}}\n");
         let spool = spool(&[&[tags(1), tags(400_000)].concat()]);
         let writer = writers(spool.path()).unwrap().remove(0);
-        assert_eq!(writer.unsent().unwrap(), 3, "were nothing to follow");
+        assert_eq!(writer.unsent().unwrap(), 3, "deferred lines are counted");
         let (mut store, mut sender) = (FakeStore::new(&writer), Sender::default());
         assert_eq!(store.drain(&mut sender).unwrap(), [1]);
         assert!(store.drain(&mut sender).unwrap().is_empty() && store.skipped.is_empty());

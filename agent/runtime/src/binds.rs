@@ -50,7 +50,7 @@ impl FromStr for Bind {
         let is_normalized = parts.next() == Some(Component::RootDir)
             && parts.all(|part| matches!(part, Component::Normal(_)));
         if !is_normalized {
-            return Err("it is not a whole path".to_owned());
+            return Err("path must be absolute and must not contain \"..\"".to_owned());
         }
         check_reserved(folder)?;
         Ok(Self {
@@ -71,7 +71,7 @@ impl fmt::Display for Bind {
 fn check_reserved(folder: &Path) -> Result<(), String> {
     let mut reserved = RESERVED.iter();
     match reserved.find(|reserved| overlap(folder, Path::new(reserved))) {
-        Some(reserved) => Err(format!("{reserved} is the system's own")),
+        Some(reserved) => Err(format!("{reserved} is a reserved system path")),
         None => Ok(()),
     }
 }
@@ -117,7 +117,8 @@ impl Binds {
             .map(|bind| resolve_symlinks(&bind.folder))
             .collect();
         for (index, (bind, folder)) in self.mounts.iter().zip(&folders).enumerate() {
-            let rejection = |reason: String| format!("containers cannot be shown {bind}: {reason}");
+            let rejection =
+                |reason: String| format!("cannot mount {bind} into containers: {reason}");
             check_reserved(folder).map_err(rejection)?;
             let mut private = self.private.iter().chain(daemon_folders);
             if let Some(protected) =
@@ -125,7 +126,7 @@ impl Binds {
             {
                 let protected = protected.display();
                 return Err(rejection(format!(
-                    "{protected} is there, which holds what is other people's"
+                    "it overlaps {protected}, which holds private data"
                 )));
             }
             // Whoever may write into a folder says what lies beneath it.
@@ -136,12 +137,12 @@ impl Binds {
             });
             if let Some((_, (other, _))) = conflict {
                 return Err(rejection(format!(
-                    "it lies in {other}, which is given as well"
+                    "it is inside {other}, which is also mounted"
                 )));
             }
             if bind.is_writable && !is_setuid_safe(folder) {
                 return Err(rejection(
-                    "they are root there, and could leave programs that make others root: mount it with nosuid"
+                    "containers run as root and could create setuid programs there; mount it with nosuid"
                         .to_owned(),
                 ));
             }
@@ -223,12 +224,16 @@ mod tests {
             assert!(message.contains(reason), "{message}");
         };
         assert_rejected(&[scratch()], false, "nosuid");
-        assert_rejected(&[bind("settings", false)], true, "/etc is the system's own");
-        assert_rejected(&[bind("own", false)], true, "other people's");
-        assert_rejected(&[bind("images", false)], true, "other people's");
-        assert_rejected(&[data(), data()], true, "given as well");
+        assert_rejected(
+            &[bind("settings", false)],
+            true,
+            "/etc is a reserved system path",
+        );
+        assert_rejected(&[bind("own", false)], true, "private data");
+        assert_rejected(&[bind("images", false)], true, "private data");
+        assert_rejected(&[data(), data()], true, "also mounted");
         for nested in ["scratch/deep", "led-there"] {
-            assert_rejected(&[bind(nested, false), scratch()], true, "given as well");
+            assert_rejected(&[bind(nested, false), scratch()], true, "also mounted");
         }
     }
 }

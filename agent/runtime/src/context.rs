@@ -106,7 +106,7 @@ impl NodeContext {
                 .map_err(|error| storage_failure(&attempt.folder, &error))?;
         }
         if !workload.secrets.is_empty() {
-            let no_source = || LaunchFailure::node("nobody here can be asked for its secrets");
+            let no_source = || LaunchFailure::node("no secret source is available on this node");
             let source = self.secrets.as_deref().ok_or_else(no_source)?;
             secrets::materialize(attempt, source).await?;
         }
@@ -119,7 +119,7 @@ impl NodeContext {
             let work = work.clone();
             tokio::task::spawn_blocking(move || package::unpack(blob.path(), &work))
                 .await
-                .map_err(|error| LaunchFailure::node(format!("unpacking stopped: {error}")))??;
+                .map_err(|error| LaunchFailure::node(format!("unpack task failed: {error}")))??;
         }
         if workload.files_sha256.is_empty() {
             return Ok(());

@@ -170,7 +170,7 @@ async fn fetch_plan(
     let mut content = Cursor::new(Vec::new());
     download(transfer, &sha256, "the list of files", &mut content).await?;
     serde_json::from_slice(content.get_ref())
-        .map_err(|error| LaunchFailure::node(format!("cannot read the restore plan: {error}")))
+        .map_err(|error| LaunchFailure::node(format!("failed to parse the restore plan: {error}")))
 }
 
 async fn restore_file(
@@ -236,7 +236,7 @@ async fn download(
             Ok(Ok(())) if hex::encode(hasher.finalize()) == sha256 => return Ok(()),
             Ok(Ok(())) => {
                 return Err(LaunchFailure::node(format!(
-                    "cannot restore the checkpoint: {name} arrived damaged"
+                    "cannot restore the checkpoint: checksum mismatch for {name}"
                 )));
             }
             Ok(Err(error)) => return Err(storage(error)),

@@ -278,7 +278,7 @@ impl Snapshots {
             Some(Exit::Signaled { .. } | Exit::OutOfMemory { .. } | Exit::Fenced) => true,
             // After a power loss, a file can have its size without its content.
             Some(Exit::Lost { .. }) | None => {
-                return Err("it is not known how the script ended".to_owned());
+                return Err("the script's exit status is unknown".to_owned());
             }
         };
         if let Some(path) = self

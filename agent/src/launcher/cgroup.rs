@@ -23,7 +23,7 @@ pub(super) fn init(socket: &Path, is_service: bool) -> io::Result<()> {
         Err(error) => {
             let _ = writeln!(
                 io::stderr(),
-                "launcher: {} cannot be divided among runs: {error}",
+                "launcher: failed to create child cgroups in {}: {error}",
                 group.display()
             );
             false
@@ -58,7 +58,7 @@ mod tests {
         let group = folder.path().join("platform-watchdog.service");
         let root = || workload_cgroup_root(folder.path());
         save_path(&socket, Some(&group)).unwrap();
-        assert_eq!(root(), None, "the service has ended");
+        assert_eq!(root(), None, "the cgroup does not exist");
         fs::create_dir(&group).unwrap();
         assert_eq!(root(), Some(group));
         save_path(&socket, None).unwrap();

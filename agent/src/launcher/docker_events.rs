@@ -128,7 +128,7 @@ fn record_outcome(attempt: &Path, outcome: ContainerEnd) {
     {
         let _ = writeln!(
             io::stderr(),
-            "launcher: how the container of {} ended is not written down: {error}",
+            "launcher: failed to record the container exit of {}: {error}",
             attempt.display()
         );
     }

@@ -49,7 +49,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(AGENT_LOCK_FILE);
         let (stream, _other) = UnixStream::pair().unwrap();
-        assert!(is_agent(&stream, &path), "there has been no agent");
+        assert!(
+            is_agent(&stream, &path),
+            "any peer is accepted without a lock file"
+        );
         let file = fs::File::create(&path).unwrap();
         assert!(!is_agent(&stream, &path));
         let lock = FileLock::try_exclusive(&file).unwrap().unwrap();

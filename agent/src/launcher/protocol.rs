@@ -110,7 +110,9 @@ pub fn encode(message: &impl Serialize, buffer: &mut Vec<u8>) -> io::Result<()> 
     let length = u32::try_from(length)
         .ok()
         .filter(|length| *length as usize <= MAX_FRAME_BYTES)
-        .ok_or_else(|| io::Error::other(format!("a frame of {length} bytes is too long")))?;
+        .ok_or_else(|| {
+            io::Error::other(format!("frame of {length} bytes exceeds the size limit"))
+        })?;
     buffer[start..start + 4].copy_from_slice(&length.to_le_bytes());
     Ok(())
 }
@@ -123,7 +125,7 @@ pub fn decode<T: for<'a> Deserialize<'a>>(buffer: &mut Vec<u8>) -> io::Result<Op
     let length = u32::from_le_bytes(*head) as usize;
     if length > MAX_FRAME_BYTES {
         return Err(io::Error::other(format!(
-            "a frame of {length} bytes, the limit is {MAX_FRAME_BYTES}"
+            "frame of {length} bytes exceeds the limit of {MAX_FRAME_BYTES}"
         )));
     }
     if buffer.len() < 4 + length {

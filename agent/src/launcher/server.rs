@@ -341,7 +341,10 @@ impl Launcher {
     fn accept(&mut self) {
         while let Ok((stream, _)) = self.listener.accept() {
             if !peer_auth::is_agent(&stream, &self.agent_lock_path) {
-                let _ = writeln!(io::stderr(), "launcher: a stranger was turned away");
+                let _ = writeln!(
+                    io::stderr(),
+                    "launcher: rejected a connection that is not from the agent"
+                );
                 continue;
             }
             // A new agent comes after the old one has died: take all the old one had sent first.
@@ -397,7 +400,7 @@ impl Launcher {
                 Ok(Some(Request::Signal { name, signal })) => self.signal(&name, signal),
                 Ok(None) => break,
                 Err(error) => {
-                    let _ = writeln!(io::stderr(), "launcher: a bad frame: {error}");
+                    let _ = writeln!(io::stderr(), "launcher: invalid frame: {error}");
                     open = false;
                     break;
                 }
@@ -437,7 +440,7 @@ impl Launcher {
         for child in fenced {
             let _ = writeln!(
                 io::stderr(),
-                "launcher: {} is fenced: the node's lease ends, and its agent did nothing",
+                "launcher: {} is fenced: the node's lease is expiring and the agent has not stopped it",
                 child.running.name
             );
             watchdog::mark_fenced(&child.folder);
@@ -474,7 +477,7 @@ impl Launcher {
         {
             watchdog::mark_fenced(&request.folder);
             let exit = ExitRecord {
-                lost: Some("it was to start when the node had lost its lease".to_owned()),
+                lost: Some("the node lost its lease before the workload started".to_owned()),
                 ..empty_exit_record()
             };
             let _ = write_exit(&request.folder, &exit);
@@ -538,7 +541,7 @@ impl Launcher {
                         }
                         events.push(Event::Failed {
                             name: request.name,
-                            message: format!("cannot watch the process: {error}"),
+                            message: format!("failed to watch the process: {error}"),
                             node_fault: true,
                         });
                     }
@@ -548,8 +551,8 @@ impl Launcher {
     }
 
     fn watch(&self, process: u32) -> io::Result<OwnedFd> {
-        let process =
-            Pid::from_raw(process.cast_signed()).ok_or_else(|| io::Error::other("process 0"))?;
+        let process = Pid::from_raw(process.cast_signed())
+            .ok_or_else(|| io::Error::other("invalid PID 0"))?;
         let handle = pidfd_open(process, PidfdFlags::empty())?;
         epoll::add(
             &self.poll,
@@ -572,7 +575,7 @@ impl Launcher {
             Ok(Some(status)) => status,
             Ok(None) | Err(rustix::io::Errno::INTR) => return,
             Err(error) => {
-                let _ = writeln!(io::stderr(), "launcher: cannot wait: {error}");
+                let _ = writeln!(io::stderr(), "launcher: waitid failed: {error}");
                 return;
             }
         };

@@ -38,7 +38,7 @@ pub(super) fn spawn(
             return (SpawnOutcome::AlreadyStarted, None);
         }
         Err(error) => {
-            let message = format!("cannot write in {}: {error}", request.folder.display());
+            let message = format!("failed to write to {}: {error}", request.folder.display());
             return (node_failure(message), None);
         }
     };
@@ -72,13 +72,15 @@ fn fork(
         .and_then(|log| Ok((log.try_clone()?, log)));
     let (output, errors) = match log {
         Ok(both) => both,
-        Err(error) => return node_failure(format!("cannot open the log: {error}")),
+        Err(error) => return node_failure(format!("failed to open the log: {error}")),
     };
     let mut cgroups = Vec::with_capacity(request.control_groups.len());
     for path in &request.control_groups {
         match OpenOptions::new().write(true).open(path) {
             Ok(file) => cgroups.push(file),
-            Err(error) => return node_failure(format!("cannot open {}: {error}", path.display())),
+            Err(error) => {
+                return node_failure(format!("failed to open {}: {error}", path.display()));
+            }
         }
     }
     let sandbox = request.files.as_ref();
@@ -87,7 +89,7 @@ fn fork(
     let sandbox = match sandbox.transpose() {
         Ok(sandbox) => sandbox,
         Err(error) => {
-            let message = format!("it cannot be kept from the platform's files: {error}");
+            let message = format!("failed to set up the sandbox: {error}");
             return node_failure(message);
         }
     };
@@ -128,7 +130,7 @@ fn fork(
     // the fork either.
     #[allow(
         unsafe_code,
-        reason = "PR_SET_PDEATHSIG has no safe way in between fork and exec"
+        reason = "setting PR_SET_PDEATHSIG between fork and exec has no safe API"
     )]
     unsafe {
         command.pre_exec(pre_exec);
@@ -191,7 +193,7 @@ fn classify_exec_error(request: &StartRequest, program: &str, error: &io::Error)
             false,
         ),
         io::ErrorKind::InvalidInput => (
-            format!("cannot run {program:?}: an argument or variable holds a zero byte"),
+            format!("cannot run {program:?}: an argument or variable contains a NUL byte"),
             false,
         ),
         _ if error.raw_os_error() == Some(rustix::io::Errno::NOEXEC.raw_os_error()) => (

@@ -156,7 +156,7 @@ impl Watchdog {
                 }
                 // The lease before stands, and its end: a word that is not understood renews nothing.
                 Err(error) => {
-                    let _ = writeln!(io::stderr(), "launcher: a lease that is none: {error}");
+                    let _ = writeln!(io::stderr(), "launcher: invalid lease message: {error}");
                 }
             }
         }

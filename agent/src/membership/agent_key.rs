@@ -40,7 +40,7 @@ pub(crate) fn read_or_generate(folder: &Path) -> io::Result<String> {
     let text = text.trim();
     if text.len() != KEY_HEX_DIGITS || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         let reason = format!(
-            "{} holds no key of an agent; remove it, and let the new one in with: platform nodes give-up NODE",
+            "{} is not a valid agent key; remove it, then release the node name with: platform nodes give-up NODE",
             path.display()
         );
         return Err(io::Error::new(ErrorKind::InvalidData, reason));
@@ -81,6 +81,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join(FILE), "").unwrap();
         let error = load(folder.path()).unwrap_err();
-        assert!(error.to_string().contains("holds no key"), "{error}");
+        assert!(
+            error.to_string().contains("not a valid agent key"),
+            "{error}"
+        );
     }
 }

@@ -126,7 +126,8 @@ pub fn load(folder: &Path) -> Result<Option<Arc<Membership>>, JoinError> {
     };
     let corrupt = |reason: &dyn std::fmt::Display| {
         let reason = format!(
-            "it holds no membership of a cluster ({reason}): remove it, and join again with a new token; what runs here goes on"
+            "invalid membership file ({reason}): remove it, and join again with a new token; runs on this node \
+             are not affected"
         );
         storage(io::Error::new(io::ErrorKind::InvalidData, reason))
     };
@@ -227,7 +228,7 @@ impl Membership {
     ///
     /// None of them can be reached from here.
     pub(crate) async fn local_address(&self) -> io::Result<IpAddr> {
-        let mut failure = io::Error::other("no coordinator is known");
+        let mut failure = io::Error::other("no coordinator address is configured");
         let mut local = None;
         for coordinator in self.record().coordinators.values() {
             let found = async {
@@ -282,7 +283,7 @@ impl Membership {
                 continue;
             }
             if let Err(error) = self.renew().await {
-                tracing::warn!(%error, "the certificate is not renewed yet");
+                tracing::warn!(%error, "failed to renew the certificate; will retry");
             }
         }
     }
@@ -363,7 +364,7 @@ mod tests {
         assert!(futures::poll!(&mut polling).is_pending());
         membership.record.write().unwrap().coordinators = address_map(&["127.0.0.1:7477"]);
         tokio::select! {
-            () = &mut polling => unreachable!("it goes on until it is dropped"),
+            () = &mut polling => unreachable!("polling never completes"),
             found = receiver.recv() => assert!(found.is_some()),
         }
     }

@@ -116,7 +116,7 @@ impl RetainedOutputs {
                 )
                 .await
                 {
-                    tracing::warn!(run = %key, %error, "cannot upload held outputs");
+                    tracing::warn!(run = %key, %error, "failed to upload retained outputs");
                 }
             }))
         });
@@ -167,7 +167,7 @@ fn sweep(folder: &Path, now: SystemTime) {
         if retained_at.is_ok_and(|at| at + RETENTION < now)
             && let Err(error) = beneath::remove_folder(&entry.path())
         {
-            tracing::warn!(folder = %entry.path().display(), %error, "cannot delete expired outputs");
+            tracing::warn!(folder = %entry.path().display(), %error, "failed to delete expired outputs");
         }
     }
 }

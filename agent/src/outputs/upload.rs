@@ -83,7 +83,7 @@ impl Uploader<'_> {
                 | TransferError::Rejected(_)
                 | TransferError::HashMismatch(_)),
             ) => {
-                tracing::warn!(run = %self.key, path = file.name(), %error, "cannot store an output");
+                tracing::warn!(run = %self.key, path = file.name(), %error, "failed to store an output");
                 file.status = OutputStatus::Failed;
             }
             Err(error) => return Err(error),

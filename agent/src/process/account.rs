@@ -57,7 +57,7 @@ impl Account {
         let sandbox_support = config.confined.then(SandboxSupport::detect);
         if let Some(limitation) = sandbox_support.and_then(SandboxSupport::limitation) {
             tracing::warn!(
-                "runs without an image {limitation}: `platform agent doctor` says what to do"
+                "runs without an image {limitation}; run `platform agent doctor` for a fix"
             );
         }
         if sandbox_support.is_some() {
@@ -108,7 +108,8 @@ impl Account {
 
     /// Makes the home and writes down how the platform is asked. Safe to repeat.
     pub(super) fn prepare(&self, attempt: &Attempt) -> Result<(), LaunchFailure> {
-        let failed = |error| LaunchFailure::node(format!("its home cannot be made: {error}"));
+        let failed =
+            |error| LaunchFailure::node(format!("failed to create the run's home folder: {error}"));
         let home = self.home_of(attempt);
         fs::create_dir_all(&home).map_err(failed)?;
         if self.is_owner_run(attempt)
@@ -116,7 +117,7 @@ impl Account {
             && *own != home
             && let Err(error) = self.link_home(own, &home)
         {
-            tracing::warn!(%error, "a run does not find all that is in its user's home");
+            tracing::warn!(%error, "failed to link the owner's home into the run's home");
         }
         if self.needs_private_tmp {
             fs::create_dir_all(attempt.temporary()).map_err(failed)?;

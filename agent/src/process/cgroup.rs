@@ -122,7 +122,7 @@ impl Cgroups {
             files.push(folder.join(PROCESSES));
             outcome.map_err(|error: io::Error| {
                 LaunchFailure::node(format!(
-                    "cannot set the limits in {}: {error}",
+                    "failed to set cgroup limits in {}: {error}",
                     folder.display()
                 ))
             })

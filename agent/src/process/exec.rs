@@ -42,11 +42,11 @@ pub(crate) fn start(
     program: &ExecCommand,
 ) -> Result<ExecSession, String> {
     let environment = fs::read(format!("/proc/{process}/environ"))
-        .map_err(|error| format!("the run cannot be looked into: {error}"))?;
+        .map_err(|error| format!("failed to read the run's environment: {error}"))?;
     let mut run_variables = environment.split(|byte| *byte == 0);
     if !run_variables.any(|variable| variable.starts_with(RUN_VARIABLE_PREFIX)) {
         return Err(
-            "the run has written over its environment, which whoever goes in is to have".to_owned(),
+            "cannot exec into the run: its process has overwritten its environment".to_owned(),
         );
     }
     let mut command = Command::new("/bin/sh");
@@ -80,7 +80,7 @@ fn spawn_with_pipes(mut command: Command, cleanup: CleanupGuard) -> Result<ExecS
     processes::reset_oom_score(process);
     let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let (Some(input), Some(written), Some(errors)) = pipes else {
-        return Err("it has no pipes".to_owned());
+        return Err("failed to open the command's pipes".to_owned());
     };
     let errors = read_chunks(errors).map(|bytes| Out::Errors(bytes.into()));
     let written = stream::select(read_chunks(written).map(output), errors);
@@ -130,7 +130,7 @@ fn spawn_with_pty(
 }
 
 fn spawn_error(error: impl std::fmt::Display) -> String {
-    format!("it cannot be started: {error}")
+    format!("failed to start the command: {error}")
 }
 
 /// What it writes until it has ended, and then how it ended, as a shell says it. What it leaves in the background may
@@ -291,7 +291,7 @@ mod tests {
             .spawn()
             .unwrap();
         let session = exec_in(&workload, Path::new("/"), &program("id", None));
-        assert!(session.is_err_and(|rejection| rejection.contains("written over its environment")));
+        assert!(session.is_err_and(|rejection| rejection.contains("overwritten its environment")));
     }
 
     #[tokio::test]
@@ -305,7 +305,7 @@ mod tests {
             ..
         } = session.unwrap();
         let Some(Out::Output(pid)) = output.next().await else {
-            panic!("it says nothing");
+            panic!("expected a PID on stdout");
         };
         let pid: u32 = String::from_utf8(pid).unwrap().trim().parse().unwrap();
         assert!(Path::new(&format!("/proc/{pid}")).exists());

@@ -106,7 +106,7 @@ impl Connection {
             match self.serve(&mut commands, &mut pending).await {
                 Err(Disconnect::Finished) => return,
                 Err(Disconnect::Launcher(error)) => {
-                    tracing::warn!(%error, "the launcher's connection broke");
+                    tracing::warn!(%error, "lost the connection to the launcher");
                     tokio::time::sleep(RECONNECT_DELAY).await;
                 }
                 Ok(()) => {}
@@ -122,7 +122,7 @@ impl Connection {
         let stream = match self.connect().await {
             Ok(stream) => {
                 if let Err(error) = self.settings.watchdog.resend(&self.settings.folder) {
-                    tracing::warn!(%error, "the launcher does not hear of the lease");
+                    tracing::warn!(%error, "failed to send the lease to the launcher");
                 }
                 stream
             }
@@ -149,7 +149,7 @@ impl Connection {
             if let Some(launcher) = launcher.and_then(Pid::from_raw) {
                 kill_process(launcher, rustix::process::Signal::TERM).map_err(io::Error::from)?;
             }
-            return Err(io::Error::other("one of an older version has ended, with no run").into());
+            return Err(io::Error::other("stopped an idle outdated launcher to replace it").into());
         }
         let mut output = Vec::new();
         self.reconcile(&table, &mut output)?;
@@ -254,7 +254,7 @@ impl Connection {
                         && !status.success()
                     {
                         return Err(io::Error::other(format!(
-                            "the launcher {} ended with {status}; see {}",
+                            "the launcher {} failed with {status}; see {}",
                             self.settings.launcher.display(),
                             self.settings.folder.join("launcher.log").display()
                         )));
@@ -271,7 +271,7 @@ impl Connection {
     /// No launcher: what has surely not started fails as the node's fault, so that the coordinator can
     /// place it elsewhere. Commands about live members wait.
     fn fail_pending_starts(&mut self, pending: &mut Vec<Command>, error: &io::Error) {
-        let message = format!("no launcher: {error}");
+        let message = format!("launcher unavailable: {error}");
         let mut remaining = Vec::new();
         for command in pending.drain(..) {
             match command {
@@ -471,7 +471,7 @@ fn recover_event(attempt: &Attempt, running: Option<&RunningProcess>) -> Option<
                 failed: None,
                 node_fault: false,
                 lost: Some(format!(
-                    "the launcher that watched it died; {killed} processes of it were killed"
+                    "the launcher that watched it died; {killed} remaining processes were killed"
                 )),
                 at_us: now.wall_us,
                 boottime_us: Some(now.boottime_us),

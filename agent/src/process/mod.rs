@@ -100,7 +100,7 @@ impl ProcessRuntime {
             Arc::clone(&live),
         );
         tokio::spawn(exit_on_panic(
-            "launcher's connection",
+            "launcher connection",
             connection.run(receiver),
         ));
         let mut inherited: BTreeMap<String, String> = INHERITED_VARIABLES
@@ -152,7 +152,7 @@ impl ProcessRuntime {
         if let Some(mps) = &self.context.mps
             && let Err(reason) = mps.attach(attempt).await
         {
-            tracing::warn!(run = %attempt.key(), reason, "MPS does not hold it: it is watched alone");
+            tracing::warn!(run = %attempt.key(), reason, "MPS is unavailable; GPU memory will only be monitored");
         }
         // A bare command starts within milliseconds, and does not wait for work that only Python code needs.
         let has_code = !workload.source_sha256.is_empty()
@@ -265,7 +265,7 @@ impl Runtime for ProcessRuntime {
             }
             receiver
                 .await
-                .map_err(|_| LaunchFailure::node("the launcher's connection has ended"))
+                .map_err(|_| LaunchFailure::node("the launcher connection is closed"))
         })
     }
 
@@ -307,11 +307,11 @@ impl Runtime for ProcessRuntime {
         let groups = self.cgroups.procs_files(key);
         let files = self.account.file_rules(&attempt);
         Box::pin(async move {
-            let leader = leader.ok_or("the run has no process here")?;
+            let leader = leader.ok_or("the run has no process on this node")?;
             let folder = working_folder(&attempt).map_err(|failure| failure.message)?;
             let sandbox = Sandbox::for_exec(leader.process, files.as_ref().zip(leader.confined_by));
-            let sandbox = sandbox
-                .map_err(|error| format!("it cannot be kept to what the run may open: {error}"))?;
+            let sandbox =
+                sandbox.map_err(|error| format!("failed to enter the run's sandbox: {error}"))?;
             exec::start(leader.process, &folder, &groups, sandbox, &program)
         })
     }
@@ -326,7 +326,7 @@ impl Runtime for ProcessRuntime {
             None => "no devices: CUDA_VISIBLE_DEVICES is empty",
             Some(device) if device.simulated => "devices: simulated, nothing to enforce",
             Some(_) => {
-                "devices: CUDA_VISIBLE_DEVICES only, a workload that sets it anew sees the others"
+                "devices: CUDA_VISIBLE_DEVICES only, a workload that overrides it can use other devices"
             }
         };
         let confined_by = self

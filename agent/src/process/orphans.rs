@@ -31,7 +31,7 @@ pub(super) fn sweep(ended: &mpsc::Receiver<PathBuf>) {
         let spools: BTreeSet<PathBuf> = std::iter::once(first).chain(ended.try_iter()).collect();
         let killed = kill_marked(SPOOL_VARIABLE, |spool| spools.contains(spool));
         if killed > 0 {
-            tracing::info!(killed, "processes of ended runs lived on, and do no more");
+            tracing::info!(killed, "killed orphaned processes of ended runs");
         }
         std::thread::sleep(MIN_SWEEP_INTERVAL);
     }
@@ -48,7 +48,7 @@ pub(super) fn kill_installers(folder: &Path) -> io::Result<()> {
     while kill_marked(INSTALL_TARGET_VARIABLE, |marked| marked == folder) > 0 {
         if started.elapsed() > KILL_TIMEOUT {
             return Err(io::Error::other(
-                "an installer of an earlier agent still writes into it and cannot be killed",
+                "timed out killing an installer left by a previous agent",
             ));
         }
         std::thread::sleep(Duration::from_millis(5));

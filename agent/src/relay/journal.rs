@@ -99,7 +99,7 @@ impl JournalProgress {
     fn reject_writer(&mut self, context: &WriterContext<'_>, reason: &str) {
         let (run, writer) = (context.run, context.writer);
         self.rejected.insert((run.to_owned(), writer.to_owned()));
-        let text = format!("nothing more of {run}/{writer} can be recorded: {reason}");
+        let text = format!("stopped recording {run}/{writer}: {reason}");
         report_skipped(context.attempt, 1, &text);
     }
 
@@ -315,7 +315,7 @@ pub(super) fn report_skipped(attempt: &Attempt, count: usize, text: &str) {
     tracing::warn!(run = %attempt.key(), "{text}");
     metrics::counter!("agent_relay_skipped_total").increment(count as u64);
     if let Err(error) = logs::append_notice(&attempt.log(), text) {
-        tracing::warn!(run = %attempt.key(), %error, "cannot say so in the run's log");
+        tracing::warn!(run = %attempt.key(), %error, "failed to write to the run's log");
     }
 }
 

@@ -131,7 +131,7 @@ pub(crate) async fn run<E: From<RelayEvent> + Send + 'static>(
             inotify.into_event_stream(vec![0; 64 << 10]).ok(),
         ),
         Err(error) => {
-            tracing::warn!(%error, "no inotify: journals are looked at every {POLL_INTERVAL:?}");
+            tracing::warn!(%error, "inotify is unavailable; polling journals every {POLL_INTERVAL:?}");
             (None, None)
         }
     };
@@ -186,7 +186,7 @@ async fn serve<E: From<RelayEvent> + Send + 'static>(
             },
             change = change => match change {
                 Some(Ok(event)) => relay.handle_fs_event(&event.wd, event.mask, event.name.as_deref()),
-                Some(Err(error)) => tracing::warn!(%error, "inotify"),
+                Some(Err(error)) => tracing::warn!(%error, "failed to read inotify events"),
                 None => changes = None,
             },
             () = timer => {}
@@ -205,7 +205,7 @@ fn remove(folders: Vec<PathBuf>) {
             if let Err(error) = records::remove(&folder) {
                 // The next start of the agent finds the mark and tries again.
                 let _ = fs::write(folder.join(RETIRED), b"");
-                tracing::warn!(folder = %folder.display(), %error, "cannot remove an attempt");
+                tracing::warn!(folder = %folder.display(), %error, "failed to remove an attempt folder");
             }
         }
     });
@@ -385,7 +385,7 @@ impl<E: From<RelayEvent> + Send + 'static> Relay<E> {
             }
             Err(error) => {
                 if entry.failures == 0 {
-                    tracing::warn!(run = %key, %error, "journal and log wait on this node's disk");
+                    tracing::warn!(run = %key, %error, "failed to upload journal and log; will retry");
                 }
                 entry.failures = entry.failures.saturating_add(1);
                 BACKOFF.delay(entry.failures)
@@ -580,7 +580,7 @@ async fn store_log(attempt: &Arc<Attempt>, transfer: &TransferClient) -> Result<
         // A process that the workload left behind still writes to it: it is hashed anew.
         Err(TransferError::HashMismatch(reason)) => {
             return Err(TransferError::Unavailable(format!(
-                "the log changed while it was stored: {reason}"
+                "the log changed during its upload: {reason}"
             )));
         }
         Err(TransferError::Rejected(reason)) => {
@@ -652,6 +652,6 @@ pub(crate) async fn run_with_panicking_pass() {
     let (events, _receiver) = mpsc::unbounded_channel::<RelayEvent>();
     let (_commands, waiting) = mpsc::unbounded_channel();
     let mut relay = Relay::new(TransferClient::new(&config).unwrap(), events, None);
-    relay.passes.spawn(async { panic!("a defect") });
+    relay.passes.spawn(async { panic!("injected panic") });
     serve(relay, waiting, None).await;
 }

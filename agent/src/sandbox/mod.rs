@@ -231,7 +231,11 @@ impl Sandbox {
             });
             handle.join()
         });
-        let panicked = |_| Err(io::Error::other("the rules could not be made"));
+        let panicked = |_| {
+            Err(io::Error::other(
+                "panicked while building the Landlock ruleset",
+            ))
+        };
         Ok(Self {
             landlock: landlock.unwrap_or_else(panicked)?,
             namespace: MountNamespace::Join(mounts),
@@ -243,7 +247,7 @@ impl Sandbox {
     pub(crate) fn apply_to(mut self, command: &mut Command) {
         // SAFETY: between fork and exec `take_effect` makes system calls alone, with what was made ready before. It takes
         // no lock, and memory only to tell of an error that ends the child.
-        #[allow(unsafe_code, reason = "it holds for the child alone")]
+        #[allow(unsafe_code, reason = "the sandbox must apply only to the child")]
         unsafe {
             command.pre_exec(move || self.enforce());
         }
@@ -394,6 +398,10 @@ mod tests {
         let sandbox = Sandbox::for_exec(run.id(), rules).unwrap();
         sandbox.apply_to(&mut exec);
         assert_eq!(exec.output().unwrap().stdout, b"own");
-        assert_eq!(run.wait().unwrap().code(), None, "it was signalled");
+        assert_eq!(
+            run.wait().unwrap().code(),
+            None,
+            "the run should be killed by a signal"
+        );
     }
 }

@@ -152,7 +152,7 @@ fn unshare_mounts() -> io::Result<()> {
     // SAFETY: descriptors stay shared; this thread alone has other mounts and a root of its own.
     #[allow(
         unsafe_code,
-        reason = "other flags would take descriptors from a thread"
+        reason = "`unshare` is only unsafe when it unshares file descriptors"
     )]
     unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
     let propagation = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;

@@ -121,7 +121,7 @@ impl ReplicaListener {
         self.address
     }
 
-    /// Serves gateways until `stops`, and then shuts down without failing a request:
+    /// Serves gateways until `shutdown`, and then shuts down without failing a request:
     ///
     /// 1. Every response closes its connection. New connections are accepted until the earlier ones have ended.
     /// 2. The port closes, and the last requests finish. Gateways use other replicas, or wait for the next agent.
@@ -137,7 +137,7 @@ impl ReplicaListener {
         drop(self.listener);
         let all = futures::future::join(drain(&mut earlier), drain(&mut later));
         if timeout(DRAIN_TIMEOUT, all).await.is_err() {
-            tracing::warn!("answers of this node's replicas were cut off");
+            tracing::warn!("timed out draining replica connections; aborting in-flight responses");
         }
     }
 
@@ -161,13 +161,13 @@ impl ReplicaListener {
                         let (shutdown, permit) = (shutdown.clone(), unauthenticated.admit());
                         connections.spawn(async move {
                             if let Err(error) = handler.serve_connection(stream, &acceptor, permit, shutdown).await {
-                                tracing::debug!(%error, "a gateway was not let in, or left early");
+                                tracing::debug!(%error, "gateway connection was rejected or closed early");
                             }
                         });
                     }
                     Err(error) => {
                         // No file is free, for instance: the next to leave makes room.
-                        tracing::warn!(%error, "cannot let a gateway in");
+                        tracing::warn!(%error, "failed to accept a gateway connection");
                         tokio::time::sleep(Duration::from_millis(100)).await;
                     }
                 }
@@ -273,7 +273,7 @@ fn peer_and_replica(session: &ServerConnection) -> Option<(String, Key)> {
 fn permission_denied() -> io::Error {
     io::Error::new(
         io::ErrorKind::PermissionDenied,
-        "it is no gateway of this cluster, or asks for no replica",
+        "the client is not a gateway of this cluster or did not name a replica",
     )
 }
 

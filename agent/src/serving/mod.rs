@@ -114,7 +114,7 @@ impl Replica {
         };
         if let Err(error) = persisted {
             // The next agent is wrong for as long as it takes to ask.
-            tracing::warn!(run = %self.key, %error, "cannot keep on disk whether it is ready");
+            tracing::warn!(run = %self.key, %error, "failed to persist replica readiness");
         }
         let update = EndpointUpdate {
             key: self.key,
@@ -165,7 +165,9 @@ async fn predict(socket: &Path) -> io::Result<()> {
     let response = platform_transport::request_once(stream, request).await;
     match response.map_err(io::Error::other)?.status {
         http::StatusCode::OK => Ok(()),
-        status => Err(io::Error::other(format!("it answered {status}"))),
+        status => Err(io::Error::other(format!(
+            "readiness probe returned {status}"
+        ))),
     }
 }
 

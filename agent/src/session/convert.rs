@@ -39,14 +39,14 @@ pub fn desired(desired: wire::Desired) -> DesiredState {
 
 fn assignment(assignment: wire::Assignment) -> Option<Assignment> {
     let (Some(rank_key), Some(workload)) = (assignment.key, assignment.workload.clone()) else {
-        tracing::error!(?assignment, "an assignment without key or workload");
+        tracing::error!(?assignment, "ignoring assignment without a key or workload");
         return None;
     };
     let intent = match assignment.intent() {
         wire::Intent::Run => Intent::Run,
         wire::Intent::Stop => Intent::Stop,
         wire::Intent::Unspecified => {
-            tracing::error!(key = %key(rank_key), "an assignment without intent");
+            tracing::error!(key = %key(rank_key), "ignoring assignment without an intent");
             return None;
         }
     };
@@ -86,7 +86,7 @@ fn assignment(assignment: wire::Assignment) -> Option<Assignment> {
             outputs_limit_bytes: workload.outputs_limit_bytes,
             package_indexes: workload.package_indexes.into_iter().collect(),
             launch: LaunchOptions::from_wire(&workload.launch).unwrap_or_else(|error| {
-                tracing::warn!(%error, "options of a newer coordinator are ignored: upgrade this agent");
+                tracing::warn!(%error, "ignoring launch options from a newer coordinator: upgrade this agent");
                 LaunchOptions::default()
             }),
         },

@@ -132,7 +132,10 @@ pub(crate) fn connect(config: &AgentConfig) -> Result<CoordinatorChannel, AgentE
         AgentAuth::Token(token) => {
             let mut token: MetadataValue<Ascii> =
                 format!("Bearer {token}").parse().map_err(|_| {
-                    invalid("the token holds characters that no header can carry".to_owned())
+                    invalid(
+                        "the token contains characters that are invalid in an HTTP header"
+                            .to_owned(),
+                    )
                 })?;
             token.set_sensitive(true);
             let endpoint = endpoint(config.coordinator_url.clone())?;
@@ -237,7 +240,7 @@ pub(crate) async fn run<E: From<SessionEvent>>(
         let wait = match ended {
             SessionEnd::Shutdown => return,
             SessionEnd::Disconnected(reason) => {
-                tracing::warn!(%reason, "the session broke");
+                tracing::warn!(%reason, "lost the session with the coordinator");
                 metrics::counter!("agent_sessions_broken_total").increment(1);
                 last_logged_code = None;
                 failures = 0;
@@ -253,9 +256,13 @@ pub(crate) async fn run<E: From<SessionEvent>>(
                 if last_logged_code.replace(status.code()) != Some(status.code()) {
                     let (code, message) = (status.code(), status.message());
                     if is_auth_error {
-                        tracing::error!(?code, "this agent is not let in: {message}");
+                        tracing::error!(?code, "the coordinator rejected this agent: {message}");
                     } else {
-                        tracing::warn!(?code, message, "no session");
+                        tracing::warn!(
+                            ?code,
+                            message,
+                            "failed to open a session with the coordinator"
+                        );
                     }
                 }
                 if is_auth_error {
@@ -314,7 +321,11 @@ async fn run_session<E: From<SessionEvent>>(
         Ok::<_, tonic::Status>((down, first))
     };
     let (mut down, welcome) = match tokio::time::timeout(WELCOME_TIMEOUT, opened).await {
-        Err(_) => return SessionEnd::Failed(tonic::Status::deadline_exceeded("no welcome")),
+        Err(_) => {
+            return SessionEnd::Failed(tonic::Status::deadline_exceeded(
+                "timed out waiting for the Welcome message",
+            ));
+        }
         Ok(Err(status)) => return SessionEnd::Failed(status),
         Ok(Ok((
             down,
@@ -323,7 +334,9 @@ async fn run_session<E: From<SessionEvent>>(
             }),
         ))) => (down, welcome),
         Ok(Ok(_)) => {
-            return SessionEnd::Failed(tonic::Status::internal("the first word was no welcome"));
+            return SessionEnd::Failed(tonic::Status::internal(
+                "expected Welcome as the first message",
+            ));
         }
     };
     let end = CancellationToken::new();
@@ -346,7 +359,7 @@ async fn run_session<E: From<SessionEvent>>(
     let mut pending = Vec::new();
     loop {
         let message = tokio::select! {
-            () = end.cancelled() => return SessionEnd::Disconnected("ended by the agent".to_owned()),
+            () = end.cancelled() => return SessionEnd::Disconnected("closed by the agent".to_owned()),
             message = down.message() => message,
         };
         let event = match message {

@@ -31,7 +31,7 @@ pub(crate) enum TransferError {
     #[error("{0}")]
     Unavailable(String),
     /// The coordinator knows no such attempt, as after it was restored from an older backup.
-    #[error("the attempt is not known: {0}")]
+    #[error("unknown attempt: {0}")]
     UnknownAttempt(String),
     /// It can never be taken, however often it is sent.
     #[error("{0}")]
@@ -301,7 +301,7 @@ impl SecretSource for TransferClient {
                 .map_err(|status| match status.code() {
                     Code::NotFound => LaunchFailure::user(status.message()),
                     _ => LaunchFailure::node(format!(
-                        "its secrets cannot be fetched: {:?}: {}",
+                        "failed to fetch secrets: {:?}: {}",
                         status.code(),
                         status.message()
                     )),

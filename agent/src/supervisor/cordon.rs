@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 pub(super) const SHUTDOWN_REASON: &str =
-    "its agent was stopped, and it takes nothing new until that is back";
+    "the agent was stopped: the node accepts no new runs until it is back";
 /// A coordinator that does not answer must not keep an agent from ending.
 const SHUTDOWN_ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -48,7 +48,7 @@ impl Supervisor {
         tokio::spawn(async move {
             let outcome = match probe {
                 Some(probe) => probe.await,
-                None => Err(LaunchFailure::node("no container engine answers")),
+                None => Err(LaunchFailure::node("the Docker daemon is not responding")),
             };
             let _ = events.send(Event::LaunchProbed(outcome));
         });
@@ -63,7 +63,7 @@ impl Supervisor {
     fn persist_backoff(&self) {
         let folder = &self.components.config.data_folder;
         if let Err(error) = boot_state::write(folder, BACKOFF_FILE, &self.devices.backoff) {
-            tracing::warn!(%error, "an agent after this one will not know that launches failed");
+            tracing::warn!(%error, "failed to persist the launch backoff");
         }
     }
 
@@ -94,7 +94,7 @@ impl Supervisor {
             }
         };
         if timeout(SHUTDOWN_ACK_TIMEOUT, acknowledged).await.is_err() {
-            tracing::warn!("the coordinator does not hear that this agent ends");
+            tracing::warn!("timed out notifying the coordinator of agent shutdown");
         }
     }
 }

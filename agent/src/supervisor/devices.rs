@@ -31,8 +31,7 @@ const MPS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often members with a cap are looked at: what is over it is gone within two of these.
 pub(super) const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-const DOCKER_UNAVAILABLE: &str = "it takes containers alone, and no container engine answers, so it can run nothing: see \
-                         platform agent doctor";
+const DOCKER_UNAVAILABLE: &str = "the node runs only containers, and the Docker daemon is not responding: run platform agent doctor";
 /// In the words of PyTorch, the driver, the CUDA runtime, JAX and TensorFlow.
 const OOM_MESSAGES: [&str; 5] = [
     "CUDA out of memory",
@@ -109,7 +108,11 @@ impl Supervisor {
         let task = tokio::spawn(async move {
             for device in devices {
                 if let Err(reason) = mps.start(&device).await {
-                    tracing::warn!(device, reason, "no MPS for what its runs start now");
+                    tracing::warn!(
+                        device,
+                        reason,
+                        "failed to start the MPS daemon: new processes on this device run without MPS"
+                    );
                 }
             }
         });
@@ -240,7 +243,7 @@ impl Supervisor {
         let folder = &self.components.config.data_folder;
         if let Err(error) = boot_state::write(folder, FAULTS_FILE, &self.devices.faults) {
             // A full disk is itself a fault. The next agent finds what is still wrong, and calls it new.
-            tracing::warn!(%error, "cannot write down what is wrong");
+            tracing::warn!(%error, "failed to persist node faults");
         }
     }
 
@@ -261,7 +264,7 @@ impl Supervisor {
             tokio::task::spawn_blocking(move || {
                 for attempt in on_devices {
                     if let Err(error) = points::append(&attempt, &devices, at_us) {
-                        tracing::warn!(run = %attempt.key(), %error, "cannot write down how busy its devices are");
+                        tracing::warn!(run = %attempt.key(), %error, "failed to record GPU metrics");
                     }
                 }
             });
@@ -358,7 +361,7 @@ impl Supervisor {
             let observation = match (suspect.observation, cause) {
                 (Observation::Ended { at, .. }, Some(cause)) => Observation::Ended {
                     exit: Exit::Lost {
-                        message: format!("a device failed under it: {cause}"),
+                        message: format!("a GPU failed during the run: {cause}"),
                     },
                     at,
                 },
@@ -412,7 +415,7 @@ impl Supervisor {
                     let _ = events.send(Event::MemoryLimited(key));
                 }
                 Err(reason) => {
-                    tracing::warn!(run = %key, reason, "the driver does not hold it to its memory: it is watched alone");
+                    tracing::warn!(run = %key, reason, "failed to set the GPU memory limit in the driver: falling back to polling");
                 }
             }
         });
@@ -534,13 +537,13 @@ fn describe_cap(cap_mib: u64, mechanism: Option<MemoryCap>, enforcer: CapEnforce
     let mechanism = match (mechanism, enforcer) {
         (None, _) => "not enforced on simulated devices",
         (Some(MemoryCap::Slice), _) => "enforced by its own MIG instance",
-        (Some(_), CapEnforcer::Driver) => "enforced by the driver for its control group",
+        (Some(_), CapEnforcer::Driver) => "enforced by the driver for its cgroup",
         (Some(_), CapEnforcer::Mps) => {
-            "enforced by MPS for each of its processes that leaves its CUDA_MPS_ variables alone, and by watching"
+            "enforced by MPS for each process that keeps its CUDA_MPS_ variables, and by polling"
         }
         // Also until the driver has taken the limit, and where it refused it.
         (Some(_), CapEnforcer::AgentOnly) => {
-            "enforced by watching: what is over it is ended, and may have held more for 0.2 s"
+            "enforced by polling: a run that exceeds it is killed within 0.2 s"
         }
     };
     #[expect(
@@ -621,7 +624,7 @@ mod tests {
     #[test]
     fn describes_each_cap_enforcement_mode() {
         use MemoryCap::{ControlGroup, Slice, Watch};
-        let watching = "device memory cap 1 GiB, enforced by watching: what is over it is ended, and may have held more for 0.2 s";
+        let watching = "device memory cap 1 GiB, enforced by polling: a run that exceeds it is killed within 0.2 s";
         let table = [
             (
                 20_480,
@@ -633,7 +636,7 @@ mod tests {
                 7_680,
                 Some(ControlGroup),
                 CapEnforcer::Driver,
-                "device memory cap 7.5 GiB, enforced by the driver for its control group",
+                "device memory cap 7.5 GiB, enforced by the driver for its cgroup",
             ),
             (1_024, Some(ControlGroup), CapEnforcer::AgentOnly, watching),
             (1_024, Some(Watch), CapEnforcer::AgentOnly, watching),
@@ -641,7 +644,7 @@ mod tests {
                 1_024,
                 Some(Watch),
                 CapEnforcer::Mps,
-                "device memory cap 1 GiB, enforced by MPS for each of its processes that leaves its CUDA_MPS_ variables alone, and by watching",
+                "device memory cap 1 GiB, enforced by MPS for each process that keeps its CUDA_MPS_ variables, and by polling",
             ),
             (
                 1_024,

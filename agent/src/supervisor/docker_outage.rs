@@ -73,7 +73,7 @@ impl Supervisor {
         observations: Vec<(Key, Observation)>,
         actions: &mut Vec<Action>,
     ) {
-        tracing::info!("this node runs containers from now on");
+        tracing::info!("container runtime is now available");
         self.components
             .runtimes
             .push(Arc::<DockerRuntime>::clone(&runtime));

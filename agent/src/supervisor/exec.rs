@@ -80,7 +80,7 @@ pub(super) async fn serve(
     let mut inbound = match client.visit(ReceiverStream::new(queue)).await {
         Ok(response) => response.into_inner(),
         Err(status) => {
-            tracing::warn!(%status, "a visitor is not led in: the coordinator does not answer");
+            tracing::warn!(%status, "failed to open the exec stream to the coordinator");
             return;
         }
     };
@@ -109,7 +109,7 @@ pub(super) async fn serve(
 
 async fn open(target: &ExecTarget, request: &wire::VisitRequest) -> Result<ExecSession, String> {
     if request.command.is_empty() {
-        let port = u16::try_from(request.port).map_err(|_| "there is no such port".to_owned())?;
+        let port = u16::try_from(request.port).map_err(|_| "port is out of range".to_owned())?;
         return forward_port(target.processes.clone(), port).await;
     }
     let program = ExecCommand {

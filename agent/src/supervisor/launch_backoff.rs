@@ -62,7 +62,7 @@ impl LaunchBackoff {
             until_boottime_us: now.boottime_us.saturating_add(wait_us),
             in_container,
             words: format!(
-                "it takes nothing new for {} s, for a launch failed by its own fault: {reason}",
+                "the node accepts no new runs for {} s because it caused a launch failure: {reason}",
                 wait_us / 1_000_000
             ),
             ..Self::default()
@@ -99,7 +99,8 @@ impl LaunchBackoff {
                 self.trial = ProbeState::Due;
                 self.is_shown = true;
                 self.until_boottime_us = now.boottime_us.saturating_add(PROBE_INTERVAL_US);
-                self.words = format!("it takes nothing new until it works again: {reason}");
+                self.words =
+                    format!("the node accepts no new runs until a test launch succeeds: {reason}");
             }
         }
     }
@@ -130,7 +131,7 @@ mod tests {
             assert_eq!(backoff.begin_probe(at(to_s - 1)), None);
             assert!(
                 backoff.cordon_reason(at(to_s)).is_some(),
-                "it has not been tried"
+                "the node must stay cordoned until it is probed"
             );
             assert_eq!(backoff.begin_probe(at(to_s)), Some(true));
             backoff.finish_probe(Ok(()), at(to_s));
@@ -140,7 +141,7 @@ mod tests {
         assert!(!is_cordoned(105, 125));
         assert!(!is_cordoned(125, 205));
         let message =
-            "it takes nothing new for 320 s, for a launch failed by its own fault: no room";
+            "the node accepts no new runs for 320 s because it caused a launch failure: no room";
         backoff.record_failure("no room", true, at(205));
         assert_eq!(backoff.cordon_reason(at(206)), Some(message));
     }
@@ -151,9 +152,13 @@ mod tests {
         backoff.record_failure("no engine", true, at(100));
         for now_s in [105, 110, 115] {
             assert_eq!(backoff.begin_probe(at(now_s)), Some(true));
-            assert_eq!(backoff.begin_probe(at(now_s)), None, "one is under way");
+            assert_eq!(
+                backoff.begin_probe(at(now_s)),
+                None,
+                "a probe is already in flight"
+            );
             backoff.finish_probe(broken(), at(now_s));
-            let message = "it takes nothing new until it works again: no engine";
+            let message = "the node accepts no new runs until a test launch succeeds: no engine";
             assert_eq!(backoff.cordon_reason(at(now_s + 4)), Some(message));
         }
         assert_eq!(backoff.begin_probe(at(120)), Some(true));

@@ -26,7 +26,8 @@ impl LeaseRecord {
             _ => return Self::default(),
         };
         serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-            tracing::error!(path = %path.display(), %error, "the disk has damaged the node's lease: unless a coordinator answers within {FALLBACK_LEASE:?}, what runs here is stopped, for it may have been started elsewhere");
+            tracing::error!(path = %path.display(), %error, "the lease file is corrupt: unless a coordinator responds within {FALLBACK_LEASE:?}, runs on this \
+             node are stopped because they may have been restarted elsewhere");
             let length_us = FALLBACK_LEASE.as_micros() as u64;
             let end_us = clock::now().boottime_us.saturating_add(length_us);
             Self {

@@ -29,7 +29,9 @@ impl Supervisor {
         };
         if self.log_readers.len() >= MAX_LOG_READERS {
             reject(
-                format!("this node serves {MAX_LOG_READERS} log readers already; try again later"),
+                format!(
+                    "too many log readers on this node (limit {MAX_LOG_READERS}); try again later"
+                ),
                 false,
             );
             return;
@@ -44,7 +46,7 @@ impl Supervisor {
             self.exit_tokens.entry(key).or_default().clone()
         };
         if ended.is_cancelled() && !folder.exists() {
-            reject(format!("this node holds no log of {key}"), true);
+            reject(format!("log of {key} not found on this node"), true);
             return;
         }
         let reader = tokio::spawn(logs::serve(

@@ -157,7 +157,7 @@ impl Supervisor {
             tracing::info!(
                 count,
                 live = self.core.live_count(),
-                "took over from the agent before"
+                "adopted attempts from the previous agent"
             );
         }
         Ok(())
@@ -301,7 +301,7 @@ impl Supervisor {
         if let Some(replica) = replica {
             self.core.set_endpoint(key, replica.endpoint());
             let probe = replica.watch(self.components.events.clone());
-            let probe = tokio::spawn(exit_on_panic("asking of replicas", probe));
+            let probe = tokio::spawn(exit_on_panic("readiness probe", probe));
             self.readiness_probes
                 .insert(key, AbortOnDropHandle::new(probe));
         }
@@ -362,7 +362,7 @@ impl Supervisor {
                     self.notify_relay(RelayCommand::Reachable);
                 }
                 Err(stale) => {
-                    tracing::warn!(?stale, "a coordinator of the past is not listened to");
+                    tracing::warn!(?stale, "rejecting session from a stale coordinator");
                     drop(outbound);
                 }
             },
@@ -370,7 +370,7 @@ impl Supervisor {
                 match self.core.apply_desired(desired, clock::now()) {
                     Ok(new_actions) => actions.extend(new_actions),
                     Err(stale) => {
-                        tracing::warn!(?stale, "wishes of the past are not followed");
+                        tracing::warn!(?stale, "ignoring desired state from a stale coordinator");
                         self.outbound = None;
                     }
                 }
@@ -427,7 +427,7 @@ impl Supervisor {
             .map_err(std::io::Error::other)
             .and_then(|bytes| replace(folder, LEASE_FILE, &bytes));
         if let Err(error) = written {
-            tracing::warn!(%error, "cannot keep the lease on disk");
+            tracing::warn!(%error, "failed to persist the lease");
         }
         self.update_watchdog();
     }
@@ -447,7 +447,7 @@ impl Supervisor {
         };
         let folder = launcher::folder(&config.data_folder);
         if let Err(error) = self.components.watchdog.update(watch, &folder) {
-            tracing::debug!(%error, "the launcher is not told of the lease");
+            tracing::debug!(%error, "failed to send the lease to the launcher");
         }
     }
 
@@ -499,7 +499,8 @@ impl Supervisor {
         match self.runtime_of(&attempt.assignment) {
             Some(runtime) => Some((attempt, Arc::clone(runtime))),
             None => {
-                let failure = LaunchFailure::node("this node has no container engine that answers");
+                let failure =
+                    LaunchFailure::node("the Docker daemon on this node is not responding");
                 let _ = self.components.events.send(Event::Prepared {
                     key,
                     outcome: Err(failure),
@@ -514,7 +515,7 @@ impl Supervisor {
             return;
         };
         if let Some(runtime) = self.runtime_of(&attempt.assignment) {
-            tracing::debug!(run = %key, "start");
+            tracing::debug!(run = %key, "starting workload");
             runtime.start(Arc::clone(attempt));
         }
     }
@@ -529,9 +530,9 @@ impl Supervisor {
         }
         if let Err(error) = records::record_stop(&attempt, cause) {
             // A full disk must not keep a workload alive; only the words of its end may suffer.
-            tracing::warn!(run = %key, %error, "cannot record why it is stopped");
+            tracing::warn!(run = %key, %error, "failed to record the stop reason");
         }
-        tracing::info!(run = %key, ?signal, ?cause, "stop");
+        tracing::info!(run = %key, ?signal, ?cause, "stopping workload");
         if let Some(runtime) = self.runtime_of(&attempt.assignment) {
             runtime.signal(key, signal);
         }
@@ -546,9 +547,9 @@ impl Supervisor {
             // An agent before us has sent it.
             Ok(false) => return,
             // A full disk must not keep the word from the workload; it may come twice.
-            Err(error) => tracing::warn!(run = %key, %error, "cannot record that it is warned"),
+            Err(error) => tracing::warn!(run = %key, %error, "failed to record the warning signal"),
         }
-        tracing::info!(run = %key, signal = signal.as_str(), "its time limit is near");
+        tracing::info!(run = %key, signal = signal.as_str(), "sending time limit warning");
         if let Some(runtime) = self.runtime_of(&attempt.assignment) {
             runtime.signal(key, agent_core::Signal::Warn(signal));
         }
@@ -559,7 +560,7 @@ impl Supervisor {
             (self.attempts.get(&key), self.core.assignment(key))
             && let Err(error) = records::record_notice(attempt, &assignment.notice)
         {
-            tracing::warn!(run = %key, %error, "its log cannot tell: {}", assignment.notice);
+            tracing::warn!(run = %key, %error, "failed to write notice to the run's log: {}", assignment.notice);
         }
     }
 
@@ -572,7 +573,7 @@ impl Supervisor {
         if let Some(attempt) = self.attempts.get(&key) {
             let secrets = secrets::values(attempt);
             if let Err(error) = secrets::remove(&attempt.folder) {
-                tracing::warn!(run = %key, %error, "its secrets are still in memory");
+                tracing::warn!(run = %key, %error, "failed to remove the run's secrets from memory");
             }
             self.notify_relay(RelayCommand::Ended {
                 attempt: Arc::clone(attempt),
@@ -585,7 +586,10 @@ impl Supervisor {
 
     /// Where a visitor is to be led.
     fn exec_target(&mut self, request: &wire::VisitRequest) -> Result<ExecTarget, String> {
-        let key = request.key.map(convert::key).ok_or("no member was named")?;
+        let key = request
+            .key
+            .map(convert::key)
+            .ok_or("the request specifies no rank")?;
         let attempt = self.attempts.get(&key).cloned();
         let own = self
             .processes()
@@ -593,11 +597,11 @@ impl Supervisor {
             .filter(|(owner, _)| *owner == key);
         let processes: BTreeSet<u32> = own.map(|(_, process)| process).collect();
         let Some(attempt) = attempt.filter(|_| !processes.is_empty()) else {
-            return Err("the run does not run here any more".to_owned());
+            return Err("the run is no longer running on this node".to_owned());
         };
         let runtime = self.runtime_of(&attempt.assignment);
         Ok(ExecTarget {
-            runtime: Arc::clone(runtime.ok_or("this node cannot reach it")?),
+            runtime: Arc::clone(runtime.ok_or("the run's runtime is unavailable on this node")?),
             attempt,
             processes,
             ended: self.exit_tokens.entry(key).or_default().clone(),

@@ -34,10 +34,10 @@ pub(crate) async fn forward_port(
         .spawn(move || {
             let _ = sender.send(connect(&processes, port));
         });
-    spawned.map_err(|error| format!("no thread for it: {error}"))?;
+    spawned.map_err(|error| format!("failed to spawn the port-forward thread: {error}"))?;
     let stream = receiver
         .await
-        .map_err(|_| "the connection was given up".to_owned())??;
+        .map_err(|_| "the connection attempt was aborted".to_owned())??;
     let stream = tokio::net::TcpStream::from_std(stream).map_err(|error| error.to_string())?;
     let (reader, writer) = stream.into_split();
     let chunks = ReaderStream::with_capacity(reader, 64 * 1024);
@@ -51,10 +51,12 @@ pub(crate) async fn forward_port(
 }
 
 fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
-    let process = processes.first().ok_or("the run has no process here")?;
+    let process = processes
+        .first()
+        .ok_or("the run has no process on this node")?;
     let namespace_path = |pid: &str| format!("/proc/{pid}/ns/net");
     let namespace = File::open(namespace_path(&process.to_string()))
-        .map_err(|error| format!("its network cannot be entered: {error}"))?;
+        .map_err(|error| format!("failed to enter the run's network namespace: {error}"))?;
     let inode = |file: &File| file.metadata().map(|metadata| metadata.ino()).ok();
     let is_host_namespace =
         File::open(namespace_path("self")).is_ok_and(|own| inode(&own) == inode(&namespace));
@@ -64,7 +66,7 @@ fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
         vec![listener.ok_or_else(|| format!("the run does not listen on port {port}"))?]
     } else {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).map_err(
-            |error| format!("its network cannot be entered: {error}; the agent has to run as root"),
+            |error| format!("failed to enter the run's network namespace: {error}; the agent must run as root"),
         )?;
         vec![
             SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
@@ -85,7 +87,7 @@ fn connect(processes: &BTreeSet<u32>, port: u16) -> Result<TcpStream, String> {
         }
     }
     Err(format!(
-        "nothing answers on port {port} of the run: {last_error}"
+        "failed to connect to port {port} of the run: {last_error}"
     ))
 }
 

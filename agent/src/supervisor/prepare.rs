@@ -52,7 +52,7 @@ impl Preparer {
                 .unwrap_or_else(|_| {
                     // One package must not end the agent each time that it is tried anew.
                     Err(LaunchFailure::node(
-                        "the agent failed to prepare it by a defect of its own; its log says more",
+                        "internal error while preparing the run; see the agent's log",
                     ))
                 });
             let _ = self.events.send(Event::Prepared { key, outcome });

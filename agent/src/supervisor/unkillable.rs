@@ -88,7 +88,7 @@ impl Supervisor {
         }
         self.quarantine_devices(key, process);
         let mut observation = Observation::Ended {
-            exit: lost("it hangs in the kernel, where nothing can end it"),
+            exit: lost("a process is stuck in the kernel and cannot be killed"),
             at: clock::now(),
         };
         if let Some(attempt) = self.attempts.get(&key) {
@@ -99,7 +99,7 @@ impl Supervisor {
 
     /// Keeps others from what a member holds that hangs.
     fn quarantine_devices(&mut self, key: Key, process: u32) {
-        tracing::error!(run = %key, process, "it was killed and hangs in the kernel: it is given up");
+        tracing::error!(run = %key, process, "killed process is stuck in the kernel: abandoning the attempt");
         let assignment = self.core.assignment(key);
         let devices = assignment.map_or(&[][..], |assignment| &assignment.devices);
         let hung = devices.iter().map(|device| HungProcess {

@@ -163,7 +163,7 @@ fn write(attempt: &Attempt, values: Vec<(String, f64)>, at_us: u64) {
         (format!("{prefix}/{name}"), (value * 100.0).round() / 100.0)
     };
     if let Err(error) = points::write(attempt, &values.into_iter().map(point).collect(), at_us) {
-        tracing::warn!(run = %attempt.key(), %error, "cannot record system metrics");
+        tracing::warn!(run = %attempt.key(), %error, "failed to record system metrics");
     }
 }
 

@@ -66,7 +66,7 @@ impl HostSampler {
     pub(super) fn open(folder: &Path) -> Self {
         let opened = System::new().and_then(|system| Ok((system, Networks::new()?)));
         let opened = opened.inspect_err(
-            |error| tracing::warn!(%error, "the host gives no readings of processor and memory"),
+            |error| tracing::warn!(%error, "host CPU and memory metrics are unavailable"),
         );
         let system = opened.ok().map(|(mut system, networks)| {
             system.refresh_cpu_usage();

@@ -155,7 +155,7 @@ pub fn await_devices(telemetry: &Arc<dyn Telemetry>, found: fn()) {
             let has_new_devices = telemetry.upgrade().and_then(|now| now.has_new_devices());
             match has_new_devices {
                 Some(true) => {
-                    tracing::info!("the driver offers devices that were not there before");
+                    tracing::info!("detected new GPUs");
                     return found();
                 }
                 Some(false) => {}
@@ -323,7 +323,7 @@ impl Telemetry for NodeTelemetry {
                 nvml.limit(device.to_owned(), cgroup.into(), limit_mib)
             }
             DeviceBackend::None(_) | DeviceBackend::Simulated { .. } => {
-                Err("it is not a real device".to_owned())
+                Err("not a physical device".to_owned())
             }
         }
     }

@@ -315,7 +315,7 @@ mod tests {
             (100, 50, 100),
             (101, 100, 100),
             (102, 101, 102), // its own group, but a grandchild
-            (103, 1, 100),   // its parent has ended, its group tells
+            (103, 1, 100),   // an orphan, matched by process group
             (104, 1, 104),   // a daemon, which was started with the run's variables
             (200, 1, 200),
             (201, 200, 200),

@@ -1,6 +1,6 @@
 //! CPU time and memory of all processes of a run, from `/proc`.
 //!
-//! Control groups would be simpler, but a run without a container has one only where the agent may create it.
+//! Cgroups would be simpler, but a run without a container has one only where the agent may create it.
 
 use super::ownership::{ProcFs, Process, ProcessCache, ProcessSource, owner};
 use agent_core::Key;

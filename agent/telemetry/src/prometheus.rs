@@ -96,7 +96,7 @@ pub async fn serve_at(address: SocketAddr, exporter: MetricsExporter, process: f
             Ok(listener) => break listener,
             Err(error) => {
                 if !std::mem::replace(&mut has_logged, true) {
-                    tracing::warn!(%address, %error, "nobody can read metrics yet: does another exporter listen there?");
+                    tracing::warn!(%address, %error, "failed to bind the metrics port, retrying: is another exporter listening on it?");
                 }
                 tokio::time::sleep(BIND_RETRY_DELAY).await;
             }
@@ -113,7 +113,7 @@ async fn serve(listener: TcpListener, exporter: MetricsExporter, process: fn() -
             Ok((stream, _)) => stream,
             Err(error) => {
                 // No file is free, for instance: the next to leave makes room.
-                tracing::debug!(%error, "a scraper was not let in");
+                tracing::debug!(%error, "failed to accept a metrics connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -134,7 +134,7 @@ async fn serve(listener: TcpListener, exporter: MetricsExporter, process: fn() -
                 () = Arc::clone(&connection).evicted() => return,
             };
             if let Err(error) = served {
-                tracing::debug!(%error, "a scraper left early");
+                tracing::debug!(%error, "metrics connection failed");
             }
         });
     }
@@ -145,13 +145,13 @@ fn respond<B>(request: &Request<B>, text: impl FnOnce() -> String) -> Response<F
         (
             StatusCode::NOT_FOUND,
             "text/plain",
-            "ask for /metrics\n".to_owned(),
+            "not found: metrics are served at /metrics\n".to_owned(),
         )
     } else if request.method() != Method::GET {
         (
             StatusCode::METHOD_NOT_ALLOWED,
             "text/plain",
-            "only GET\n".to_owned(),
+            "method not allowed: use GET\n".to_owned(),
         )
     } else {
         (
@@ -197,7 +197,7 @@ fn render(snapshot: &NodeSnapshot) -> String {
     }
     lines.family(
         "platform_device_up",
-        "1 while the device answers, 0 once it is lost; absent while the driver hangs",
+        "1 if the device responds, 0 if it is unresponsive or lost; absent while the driver hangs",
         "gauge",
         per_device(&|device| match device.condition {
             DeviceCondition::Responsive => Some(1.0),
@@ -209,7 +209,7 @@ fn render(snapshot: &NodeSnapshot) -> String {
     let seconds = snapshot.off_platform.total();
     lines.family(
         "platform_off_platform_gpu_seconds_total",
-        "Time in which processes that are no run of the platform held devices, by the user who started them",
+        "GPU time used by processes outside the platform, by user and command",
         "counter",
         seconds
             .map(|((user, command), seconds)| {
@@ -224,7 +224,7 @@ fn render(snapshot: &NodeSnapshot) -> String {
     let host_metrics = [
         (
             "platform_node_cpu_percent",
-            "Use of all cores",
+            "CPU utilization over all cores",
             Some(host.cpu_percent),
         ),
         (
@@ -234,7 +234,7 @@ fn render(snapshot: &NodeSnapshot) -> String {
         ),
         (
             "platform_node_disk_free_bytes",
-            "Free on the disk with the agent's folder",
+            "Free space on the agent's data disk",
             host.disk_free_mib.and_then(mib),
         ),
     ];

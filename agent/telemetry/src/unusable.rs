@@ -31,23 +31,23 @@ impl UnusableGpu {
             }
             // The same of all boards, so that it is told once.
             NvmlError::FailedToLoadSymbol(_) | NvmlError::FunctionNotFound => Self::new(
-                "the driver is too old to say how much memory its GPUs have".to_owned(),
-                "install a driver of 510 or later",
+                "the driver is too old to report GPU memory".to_owned(),
+                "install driver 510 or later",
             ),
             NvmlError::NoPermission => Self::new(
-                format!("GPU {number} is not this user's to open"),
-                "start the agent as root, or see who may open /dev/nvidia*",
+                format!("failed to open GPU {number}: permission denied"),
+                "start the agent as root, or check the permissions of /dev/nvidia*",
             ),
             NvmlError::InsufficientPower => Self::new(
-                format!("GPU {number} lacks power"),
-                "see that all of its power cables are plugged in",
+                format!("GPU {number} has insufficient power"),
+                "check that all of its power cables are connected",
             ),
             NvmlError::ResetRequired => Self::new(
                 format!("GPU {number} has to be reset"),
                 format!("nvidia-smi --gpu-reset -i {number}, or restart the node"),
             ),
             NvmlError::Timeout => Self::new(
-                format!("GPU {number} does not answer"),
+                format!("GPU {number} is not responding"),
                 "see dmesg, and restart the node",
             ),
             error => Self::new(
@@ -60,10 +60,10 @@ impl UnusableGpu {
     /// One in MIG mode without an instance.
     pub(crate) fn mig_without_instances(number: u32) -> Self {
         Self::new(
-            format!("GPU {number} is in MIG mode, and cut into no instance"),
+            format!("GPU {number} is in MIG mode but has no instances"),
             format!(
-                "cut it (nvidia-smi mig -i {number} -cgi PROFILE,… -C; -lgip lists profiles), or have it whole \
-                 (nvidia-smi -i {number} -mig 0)"
+                "create instances (nvidia-smi mig -i {number} -cgi PROFILE,… -C; -lgip lists profiles), or \
+                 disable MIG (nvidia-smi -i {number} -mig 0)"
             ),
         )
     }

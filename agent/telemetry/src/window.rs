@@ -83,7 +83,7 @@ mod tests {
             aggregate,
             Some(sample(&[(Utilization, 50.0), (Temperature, 55.0)]))
         );
-        assert_eq!(window.take(), None, "it begins anew");
+        assert_eq!(window.take(), None, "take should reset the window");
         // A driver that hangs at the end leaves nothing to tell.
         window.add(sample(&[(Utilization, 100.0)]));
         window.add(sample(&[]));

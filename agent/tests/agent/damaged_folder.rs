@@ -45,7 +45,7 @@ until [ -e {} ]; do sleep 0.02; done; records 21 30 >>$d/00000002.ndjson; exit 7
     node.start_agent(&coordinator);
     for run in runs {
         coordinator
-            .wait_until("its records", |seen| {
+            .wait_until("the journal upload", |seen| {
                 seen.ended(run) && seen.drained.contains(&run)
             })
             .await;
@@ -58,7 +58,7 @@ until [ -e {} ]; do sleep 0.02; done; records 21 30 >>$d/00000002.ndjson; exit 7
         });
         assert_eq!(kinds, (1..=30).map(Some).collect::<Vec<_>>(), "run {run}");
         let log = fs::read_to_string(node.attempt(run).join("log")).unwrap();
-        assert_eq!(log, "", "nothing was lost, and nothing is said");
+        assert_eq!(log, "", "the log should report no lost records");
     }
 }
 
@@ -86,7 +86,7 @@ async fn corrupt_assignment_blocks_startup_until_moved_away() {
     fs::write(&go, "").unwrap();
     node.start_agent(&coordinator);
     coordinator
-        .wait_until("its end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     let report = last_report(&coordinator, 1);
     assert_eq!((report.end(), report.exit_code), (wire::EndKind::Exited, 7));

@@ -108,7 +108,7 @@ async fn run_with_fault(disk: &Path, fault: DiskFault, restarts: bool) {
     fs::write(&go, "").unwrap();
     for (run, written) in runs.zip(load.acknowledged()) {
         coordinator
-            .wait_until("its records", |seen| {
+            .wait_until("the journal upload", |seen| {
                 seen.ended(run) && seen.drained.contains(&run)
             })
             .await;

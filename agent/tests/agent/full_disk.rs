@@ -59,14 +59,16 @@ until [ -e {} ]; do sleep 0.02; done; exit $((10 + ${{PLATFORM_RUN_ID#run-}}))"#
     fill(&filler);
     fs::write(&go, "").unwrap();
     coordinator
-        .wait_until("an end", |seen| (1..=RUNS).any(|run| seen.ended(run)))
+        .wait_until("any run to end", |seen| {
+            (1..=RUNS).any(|run| seen.ended(run))
+        })
         .await;
     // Killed as it is dropped, but its launcher and what it knows live on.
     agent.kill();
     let _next = start(&coordinator, &folder, "", &[]);
     for run in 1..=RUNS {
         coordinator
-            .wait_until("every end", |seen| seen.ended(run))
+            .wait_until("all runs to end", |seen| seen.ended(run))
             .await;
         let report = last_report(&coordinator, run);
         let expected = (wire::EndKind::Exited, 10 + run as i32);
@@ -78,7 +80,7 @@ until [ -e {} ]; do sleep 0.02; done; exit $((10 + ${{PLATFORM_RUN_ID#run-}}))"#
     for run in 1..=RUNS {
         coordinator.retire(run).await;
         coordinator
-            .wait_until("its records", |seen| {
+            .wait_until("the journal upload", |seen| {
                 seen.ended(run) && seen.drained.contains(&run)
             })
             .await;

@@ -59,7 +59,7 @@ async fn daemonized_process_is_killed_with_its_run() {
     );
     coordinator.assign(vec![assignment(1, &script)]).await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     let process = fs::read_to_string(&pid_file).unwrap();
     let cmdline = format!("/proc/{}/cmdline", process.trim());
@@ -86,6 +86,6 @@ async fn removes_deeply_nested_folders() {
     }
     coordinator.assign(vec![assignment(2, "true")]).await;
     coordinator
-        .wait_until("the next", |seen| seen.ended(2))
+        .wait_until("the next run to end", |seen| seen.ended(2))
         .await;
 }

@@ -149,7 +149,7 @@ async fn run_exits_uploads_log_and_is_cleaned_up() {
     let script = "echo hello from $PLATFORM_RUN_ID rank ${RANK-of nobody} in $PWD; env | grep -c PLATFORM_TOKEN; exit 3";
     coordinator.assign(vec![assignment(17, script)]).await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(17))
+        .wait_until("the run to end", |seen| seen.ended(17))
         .await;
     let report = last_report(&coordinator, 17);
     assert_eq!(report.end(), wire::EndKind::Exited);
@@ -175,7 +175,7 @@ async fn run_exits_uploads_log_and_is_cleaned_up() {
     // A second run passes through after it: by then the first is forgotten.
     coordinator.assign(vec![assignment(18, "true")]).await;
     coordinator
-        .wait_until("the second", |seen| seen.ended(18))
+        .wait_until("the second run to end", |seen| seen.ended(18))
         .await;
     let folder = node.attempt(17);
     while folder.exists() {
@@ -202,7 +202,7 @@ async fn stop_sends_sigterm_and_reports_reason() {
         .await;
     coordinator.stop(1, "cancelled by ada").await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::Stopped);
     assert_eq!(last_report(&coordinator, 1).message, "cancelled by ada");
@@ -242,7 +242,7 @@ async fn child_of_shell_script_can_save_before_stop() {
     }
     coordinator.stop(1, "cancelled by ada").await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::Stopped);
     assert!(marker("saved").exists() && !marker("never").exists());
@@ -257,7 +257,7 @@ async fn time_limit_kills_run_that_ignores_sigterm() {
     desired.workload.as_mut().unwrap().time_limit_ms = 300;
     coordinator.assign(vec![desired]).await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::TimeLimit);
 }
@@ -280,12 +280,12 @@ async fn launch_failures_are_attributed_to_user_or_node() {
     coordinator.assign(vec![missing, image, gone, binary]).await;
     for (run, node_fault, expected) in [
         (1, false, "command not found: \"no-such-command\""),
-        (2, true, "no container engine"),
+        (2, true, "Docker daemon on this node is not responding"),
         (3, false, "not in the store"),
         (4, false, "is a binary file"),
     ] {
         coordinator
-            .wait_until("an end", |seen| seen.ended(run))
+            .wait_until("the run to end", |seen| seen.ended(run))
             .await;
         let report = last_report(&coordinator, run);
         assert_eq!(report.end(), wire::EndKind::LaunchFailed);
@@ -319,7 +319,7 @@ async fn identical_requirements_share_one_environment() {
     coordinator.assign(vec![desired(1), desired(2)]).await;
     for run in [1, 2] {
         coordinator
-            .wait_until("the end", |seen| seen.ended(run))
+            .wait_until("the run to end", |seen| seen.ended(run))
             .await;
         let report = last_report(&coordinator, run);
         assert_eq!(
@@ -357,7 +357,7 @@ async fn failed_install_is_user_error_with_installer_output() {
     workload.requirements_path = "requirements.txt".into();
     coordinator.assign(vec![desired]).await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     let report = last_report(&coordinator, 1);
     assert_eq!(report.end(), wire::EndKind::LaunchFailed);
@@ -387,7 +387,7 @@ async fn restarted_agent_adopts_runs_and_reports_missed_exits() {
     assert_eq!(
         last_fault.as_deref(),
         Some("launches"),
-        "it is to be given nothing new"
+        "a stopped agent should cordon its node"
     );
     fs::write(&gate, "go\n").unwrap();
     let exit = node.attempt(1).join("exit.json");
@@ -396,7 +396,9 @@ async fn restarted_agent_adopts_runs_and_reports_missed_exits() {
     }
     node.start_agent(&coordinator);
     coordinator
-        .wait_until("the end that nobody watched", |seen| seen.ended(1))
+        .wait_until("the exit that happened while the agent was down", |seen| {
+            seen.ended(1)
+        })
         .await;
     assert_eq!(last_report(&coordinator, 1).exit_code, 5);
     coordinator
@@ -427,7 +429,7 @@ async fn switching_to_containers_only_lets_processes_finish() {
     node.start_agent(&coordinator);
     // There is no engine here either, and it says so.
     coordinator
-        .wait_until("that it can run nothing", |seen| {
+        .wait_until("the container-engine fault", |seen| {
             seen.faults.contains(&"container-engine".to_owned())
         })
         .await;
@@ -438,7 +440,7 @@ async fn switching_to_containers_only_lets_processes_finish() {
     });
     fs::write(&gate, "go\n").unwrap();
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     assert_eq!(last_report(&coordinator, 1).exit_code, 5);
 }
@@ -479,7 +481,7 @@ async fn runs_start_exactly_once_despite_agent_sigkill() {
     }
     for run in 1..=count {
         coordinator
-            .wait_until("every end", |seen| seen.ended(run))
+            .wait_until("all runs to end", |seen| seen.ended(run))
             .await;
         let report = last_report(&coordinator, run);
         assert_eq!(
@@ -514,7 +516,7 @@ async fn launcher_crash_loses_its_runs_and_new_runs_start() {
     assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::Lost);
     coordinator.assign(vec![assignment(2, "true")]).await;
     coordinator
-        .wait_until("a new one", |seen| seen.ended(2))
+        .wait_until("the new run to end", |seen| seen.ended(2))
         .await;
     assert_eq!(last_report(&coordinator, 2).end(), wire::EndKind::Exited);
 }
@@ -544,7 +546,7 @@ printf '{{"s":202' >> $d/w-0123456789abcdef/00000001.ndjson"#
     );
     coordinator.assign(vec![assignment(1, &script)]).await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     coordinator.retire(1).await;
     let retired = node.attempt(1).join("retired");
@@ -560,7 +562,11 @@ printf '{{"s":202' >> $d/w-0123456789abcdef/00000001.ndjson"#
         .await;
     coordinator.with(|seen| {
         let unsent = seen.hellos[hellos].unsent.as_ref().unwrap();
-        assert_eq!(unsent.members.len(), 1, "the coordinator knows of it");
+        assert_eq!(
+            unsent.members.len(),
+            1,
+            "Hello should list the pending upload"
+        );
     });
     node.stop().await;
     coordinator.with(|seen| seen.journal_error = None);
@@ -655,7 +661,7 @@ async fn notice_is_logged_once_across_agent_restart() {
     // A process that runs need not have written anything yet.
     coordinator.read_log(1, 1, true).await;
     coordinator
-        .wait_until("its first word", |seen| {
+        .wait_until("the first log output", |seen| {
             let log = seen.logs.get(&1);
             log.is_some_and(|log| log.0 == b"begun")
         })
@@ -684,7 +690,7 @@ async fn notice_is_logged_once_across_agent_restart() {
         .assign(vec![with_notice("it is stopped", wire::Intent::Stop)])
         .await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     assert_eq!(
         text(),
@@ -705,7 +711,10 @@ async fn log_that_grows_during_upload_is_stored_completely() {
         .wait_until("drained", |seen| seen.drained == [1])
         .await;
     coordinator.with(|seen| {
-        assert!(seen.growing_file.is_none(), "it did not grow");
+        assert!(
+            seen.growing_file.is_none(),
+            "the log did not grow during the upload"
+        );
         let lines = &seen.journals[&("run-1".to_owned(), "agent-1-0".to_owned())];
         assert_eq!((lines.len(), &lines[0]["k"]), (1, &"artifact".into()));
         let log = &seen.blobs[lines[0]["sha256"].as_str().unwrap()];
@@ -770,7 +779,7 @@ async fn secrets_stay_in_memory_and_are_removed_after_run() {
                   env | grep [h]f_s3cret && exit 9; grep -q [h]f_s3cret $PLATFORM_SECRETS/HF_TOKEN";
     coordinator.assign(vec![desired(17, script)]).await;
     coordinator
-        .wait_until("it lives", |seen| seen.running(17))
+        .wait_until("the run to start", |seen| seen.running(17))
         .await;
     let work = node.attempt(17).join("work");
     let marker = work.join("where");
@@ -784,18 +793,25 @@ async fn secrets_stay_in_memory_and_are_removed_after_run() {
         .arg(node.folder.path())
         .output()
         .unwrap();
-    assert_eq!(String::from_utf8_lossy(&found.stdout), "", "on no disk");
+    assert_eq!(
+        String::from_utf8_lossy(&found.stdout),
+        "",
+        "the secret must not be on disk"
+    );
     tokio::task::spawn_blocking(move || fs::write(work.join("go"), "go\n").unwrap());
     coordinator
-        .wait_until("the end", |seen| seen.ended(17))
+        .wait_until("the run to end", |seen| seen.ended(17))
         .await;
     assert_eq!(last_report(&coordinator, 17).exit_code, 0);
-    assert!(!folder.exists(), "it is gone with its run");
+    assert!(
+        !folder.exists(),
+        "secrets must be removed when the run ends"
+    );
 
     coordinator.with(|seen| seen.secrets = None);
     coordinator.assign(vec![desired(18, "true")]).await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(18))
+        .wait_until("the run to end", |seen| seen.ended(18))
         .await;
     let report = last_report(&coordinator, 18);
     assert_eq!(report.end(), wire::EndKind::LaunchFailed);

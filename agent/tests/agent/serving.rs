@@ -80,10 +80,13 @@ async fn replica_becomes_ready_and_drains_on_stop() {
         last_report(&coordinator, 1).state(),
         wire::MemberState::Running
     );
-    assert!(predict(&socket).contains(" 200 "), "it drains");
+    assert!(
+        predict(&socket).contains(" 200 "),
+        "the replica should serve while it drains"
+    );
     fs::write(node.attempt(1).join("work/drained"), "").unwrap();
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     assert_eq!(last_report(&coordinator, 1).end(), wire::EndKind::Stopped);
 }
@@ -106,7 +109,7 @@ async fn replica_is_unready_while_hung_and_after_exit() {
     wait_until_ready(&coordinator, 1).await;
     set_response(&node, 1, "die");
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     let end = last_report(&coordinator, 1);
     assert_eq!((end.exit_code, end.endpoint.as_str()), (3, ""));
@@ -140,7 +143,7 @@ async fn replica_with_long_socket_path_stays_ready_across_agent_restart() {
     fs::write(node.attempt(1).join("work/drained"), "").unwrap();
     coordinator.stop(1, "enough").await;
     coordinator
-        .wait_until("the end", |seen| seen.ended(1))
+        .wait_until("the run to end", |seen| seen.ended(1))
         .await;
     coordinator.retire(1).await;
     let folder = node.attempt(1);
@@ -256,12 +259,12 @@ async fn invalid_manifest_is_user_error_naming_the_file() {
     let source = coordinator.store(zstd::encode_all(package.as_slice(), 1).unwrap());
     let cases = [
         (list("../x", &file, 4), "plain relative path"),
-        (list("x", &file, 5), "has 5 bytes, and it has 4"),
+        (list("x", &file, 5), "expected 5 bytes, got 4"),
         (list("x", &hash(b"never stored"), 4), "file \"x\": "),
-        (list("inside", &file, 4), "something else in its place"),
-        (list("inside/x", &file, 4), "something else in its place"),
-        (b"no list".to_vec(), "the list of files cannot be read"),
-        (vec![b' '; (32 << 20) + 1], "allowed are 33554432"),
+        (list("inside", &file, 4), "conflicts with an entry"),
+        (list("inside/x", &file, 4), "conflicts with an entry"),
+        (b"no list".to_vec(), "invalid file list"),
+        (vec![b' '; (32 << 20) + 1], "the limit is 33554432"),
     ];
     for (run, (list, expected)) in (1..).zip(cases) {
         let mut desired = assignment(run, "true");
@@ -270,7 +273,7 @@ async fn invalid_manifest_is_user_error_naming_the_file() {
         workload.files_sha256 = coordinator.store(list);
         coordinator.assign(vec![desired]).await;
         coordinator
-            .wait_until("the end", |seen| seen.ended(run))
+            .wait_until("the run to end", |seen| seen.ended(run))
             .await;
         let report = last_report(&coordinator, run);
         assert_eq!(report.end(), wire::EndKind::LaunchFailed);

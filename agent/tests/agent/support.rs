@@ -110,7 +110,10 @@ impl FakeCoordinator {
             .await
             .is_err()
         {
-            panic!("never saw {what}: {:#?}", self.seen.lock().unwrap());
+            panic!(
+                "timed out waiting for {what}: {:#?}",
+                self.seen.lock().unwrap()
+            );
         }
     }
 
@@ -262,7 +265,7 @@ impl AgentService for FakeCoordinator {
             .collect();
         if is_first {
             chunks.truncate(1);
-            chunks.push(Err(Status::unavailable("this coordinator dies")));
+            chunks.push(Err(Status::unavailable("simulated coordinator crash")));
         }
         Ok(Response::new(Box::pin(tokio_stream::iter(chunks))))
     }
@@ -272,7 +275,7 @@ impl AgentService for FakeCoordinator {
         _: Request<Streaming<wire::Outward>>,
     ) -> Result<Response<Self::VisitStream>, Status> {
         Err(Status::unimplemented(
-            "nobody visits this coordinator's runs",
+            "the fake coordinator does not support exec",
         ))
     }
 
@@ -299,7 +302,9 @@ impl AgentService for FakeCoordinator {
         &self,
         _: Request<wire::KnowsGatewayRequest>,
     ) -> Result<Response<wire::KnowsGatewayResponse>, Status> {
-        Err(Status::unimplemented("this coordinator knows no gateway"))
+        Err(Status::unimplemented(
+            "the fake coordinator has no gateways",
+        ))
     }
 
     async fn put_blob(
@@ -333,7 +338,7 @@ impl AgentService for FakeCoordinator {
         let request = request.into_inner();
         self.with(|seen| {
             if let Some(code) = seen.journal_error {
-                return Err(Status::new(code, "no journal is taken"));
+                return Err(Status::new(code, "simulated journal rejection"));
             }
             let lines = seen
                 .journals
@@ -355,7 +360,7 @@ impl AgentService for FakeCoordinator {
                     continue;
                 }
                 if sequence as usize != lines.len() + 1 {
-                    return Err(Status::aborted("a gap"));
+                    return Err(Status::aborted("gap in sequence numbers"));
                 }
                 if record["k"] == "model" {
                     results.push(format!("{{\"sequence\":{sequence},\"version\":1}}"));

@@ -65,7 +65,9 @@ async fn measure(entries: u64) -> Result<()> {
     let written = writing.elapsed();
     let status = coordinators.with(move |cluster| cluster.status_of(follower));
     let status = status.await?.context("no status")?;
-    let behind = status["behind_entries"].as_u64().context("not known")?;
+    let behind = status["behind_entries"]
+        .as_u64()
+        .context("status has no behind_entries")?;
 
     let running = Arc::new(AtomicBool::new(true));
     let (target, still_running) = (coordinators.clone(), Arc::clone(&running));
@@ -95,7 +97,7 @@ async fn measure(entries: u64) -> Result<()> {
     print(
         "catching_up",
         caught_up.as_secs_f64(),
-        "s until it has everything",
+        "s to catch up",
         "grows no faster than the entries",
         json!({
             "entries_behind": behind,

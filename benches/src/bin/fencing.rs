@@ -72,7 +72,7 @@ fn main() -> Result<()> {
     );
     ensure!(
         fenced == total,
-        "{} attempts lived beside the next",
+        "{} attempts overlapped with the next attempt",
         total - fenced
     );
     Ok(())

@@ -103,7 +103,11 @@ async fn measure(agents: usize) -> Result<()> {
     let nodes = cluster.cli(&["nodes", "list", "--json"]).json();
     let nodes = nodes["nodes"].as_array().context("no nodes")?;
     let lost = nodes.iter().filter(|node| node["state"] == "lost").count();
-    ensure!(nodes.len() == agents, "{} nodes of {agents}", nodes.len());
+    ensure!(
+        nodes.len() == agents,
+        "found {} nodes, expected {agents}",
+        nodes.len()
+    );
     stats.stop.store(true, Ordering::Relaxed);
     print(
         "heartbeats",
@@ -147,7 +151,7 @@ async fn join_node(client: &Value, addresses: &[http::Uri], node: &str) -> Resul
         .with_context(|| format!("no token in {created}"))?;
     let token: JoinToken = token
         .parse()
-        .map_err(|()| anyhow::anyhow!("not a join token"))?;
+        .map_err(|()| anyhow::anyhow!("invalid join token"))?;
     let (key, response) = join(&address, &token, None, None, 1).await?;
     let identity = Identity::new(&response.authority, &response.certificate, &key)?;
     Ok(connector(client_config(&identity)?).with_addresses(addresses.to_vec()))
@@ -210,7 +214,7 @@ async fn session(
                 outbound.send(wrap(agent_message::Message::Heartbeat(beat))).await?;
             }
             message = inbound.message() => {
-                if let Some(Down::LeaseRenewed(_)) = message?.context("closed")?.message {
+                if let Some(Down::LeaseRenewed(_)) = message?.context("session closed")?.message {
                     let gap_ms = u64::try_from(renewed.elapsed().as_millis())?;
                     stats.longest_gap_ms.fetch_max(gap_ms, Ordering::Relaxed);
                     stats.renewals.fetch_add(1, Ordering::Relaxed);

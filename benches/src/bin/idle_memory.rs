@@ -10,7 +10,7 @@ fn main() -> Result<()> {
     let platform = Platform::start();
     // Until what starting took has been given back or is known to stay.
     std::thread::sleep(Duration::from_secs(3));
-    let process = platform.pid().context("it does not run")?;
+    let process = platform.pid().context("the platform is not running")?;
     let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
     let mib = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;

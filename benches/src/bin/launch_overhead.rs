@@ -18,7 +18,7 @@ fn time(command: &mut Command) -> Result<Duration> {
         .stderr(Stdio::null());
     let started = Instant::now();
     let status = command.status()?;
-    ensure!(status.success(), "{command:?} ended with {status}");
+    ensure!(status.success(), "{command:?} failed with {status}");
     Ok(started.elapsed())
 }
 

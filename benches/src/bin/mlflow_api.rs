@@ -128,13 +128,13 @@ impl Server {
         let new = json!({ "name": name });
         let created = self.post(0, "experiments/create", &new).await?;
         let id = created["experiment_id"].as_str();
-        Ok(id.context("an experiment without an id")?.to_owned())
+        Ok(id.context("response has no experiment id")?.to_owned())
     }
 
     async fn create_run(&self, caller: usize, new: &Value) -> Result<String> {
         let run = self.post(caller, "runs/create", new).await?;
         let id = run["run"]["info"]["run_id"].as_str();
-        Ok(id.context("a run without an id")?.to_owned())
+        Ok(id.context("response has no run id")?.to_owned())
     }
 }
 
@@ -209,11 +209,14 @@ async fn search(
             });
             let (found, elapsed) = server.timed_post(0, "runs/search", &search).await?;
             times.push(elapsed);
-            let runs = found["runs"].as_array().context("nothing found")?.iter();
+            let runs = found["runs"]
+                .as_array()
+                .context("search returned no runs")?
+                .iter();
             let names: Vec<Value> = runs.map(|run| run["info"]["run_name"].clone()).collect();
             ensure!(
                 *first.get_or_insert_with(|| names.clone()) == names,
-                "the servers find different runs for {search}"
+                "the servers returned different runs for {search}"
             );
         }
     }
@@ -256,7 +259,10 @@ impl MlflowServer {
         };
         let deadline = Instant::now() + Duration::from_secs(600);
         while TcpStream::connect(address).await.is_err() {
-            ensure!(Instant::now() < deadline, "mlflow server does not answer");
+            ensure!(
+                Instant::now() < deadline,
+                "timed out waiting for mlflow server"
+            );
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         Ok(Some(peer))
@@ -273,7 +279,7 @@ impl MlflowServer {
             .spawn()?;
         let input = python.stdin.as_mut().context("no standard input")?;
         let written = input.write_all(runs.to_string().as_bytes());
-        ensure!(python.wait()?.success(), "MLflow's database was not filled");
+        ensure!(python.wait()?.success(), "failed to fill MLflow's database");
         Ok(written?)
     }
 }

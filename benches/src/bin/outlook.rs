@@ -24,14 +24,15 @@ fn main() -> anyhow::Result<()> {
         let simulation = full_cluster(nodes)?;
         let (state, now_us) = simulation.into_parts();
         let waiting = state.queues().waiting(&PoolName::default_pool());
-        let gang = first_queued_gang(&state).context("a gang waits")?;
+        let gang = first_queued_gang(&state).context("no gang is queued")?;
         let (mut copying, mut estimating, mut changes) = (Duration::MAX, Duration::MAX, 0);
         for _ in 0..5 {
             let started = thread_cpu_time();
             let (copy, durations) = (state.live_copy(), Durations::of(&state));
             copying = copying.min(thread_cpu_time().saturating_sub(started));
             let started = thread_cpu_time();
-            let estimate = start_estimate(copy, &durations, gang, now_us).context("it waits")?;
+            let estimate = start_estimate(copy, &durations, gang, now_us)
+                .context("the gang has no start estimate")?;
             estimating = estimating.min(thread_cpu_time().saturating_sub(started));
             changes = estimate.changes.len();
         }
@@ -111,7 +112,7 @@ fn submit(simulation: &mut DryRun, gpus: u32, nodes: u32) -> anyhow::Result<()> 
 fn apply(simulation: &mut DryRun, command: Command) -> anyhow::Result<()> {
     for event in simulation.apply(command) {
         if let Event::Rejected { refusal: rejection } = event {
-            anyhow::bail!("refused: {}", rejection.message);
+            anyhow::bail!("command rejected: {}", rejection.message);
         }
     }
     Ok(())

@@ -34,7 +34,7 @@ fn main() -> anyhow::Result<()> {
             let started = Instant::now();
             let ranks = inventory.take(&gang, 512);
             let gang_elapsed = started.elapsed();
-            anyhow::ensure!(ranks.is_some(), "an empty cluster holds 4,096 GPUs");
+            anyhow::ensure!(ranks.is_some(), "4,096 GPUs should fit an empty cluster");
             if let Some(ranks) = ranks {
                 inventory.deallocate(&gang, &ranks);
             }

@@ -30,7 +30,7 @@ async fn measure(writers: usize) -> Result<()> {
     let largest = journals.iter().flatten().map(Bytes::len).max().unwrap_or(0);
     ensure!(
         largest < 4 << 20,
-        "a call of {largest} bytes is larger than a sender's"
+        "a request of {largest} bytes exceeds the SDK's batch size"
     );
     let started = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
@@ -47,7 +47,7 @@ async fn measure(writers: usize) -> Result<()> {
             }
             ensure!(
                 watermark as usize == CALLS * RECORDS,
-                "watermark {watermark}"
+                "unexpected watermark {watermark}"
             );
             Ok(())
         });

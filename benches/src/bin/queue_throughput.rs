@@ -44,7 +44,7 @@ async fn measure(runs: usize) -> Result<()> {
         }
         ensure!(
             started.elapsed() < Duration::from_secs(300),
-            "still not done: {pool}"
+            "timed out waiting for the queue to drain: {pool}"
         );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -33,7 +33,7 @@ fn main() -> Result<()> {
             .expect(0)
             .trim()
             .parse()
-            .context("the script's own time")?;
+            .context("failed to parse the script's duration")?;
         overheads.push(wall - script_seconds);
     }
     overheads.sort_by(f64::total_cmp);

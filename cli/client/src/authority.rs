@@ -9,7 +9,7 @@ use platform_transport::{call, connector, pinned_client_config};
 /// proves to be certified by it.
 pub async fn fetch_ca_certificate(urls: &str, fingerprint: &str) -> Result<String, Failure> {
     let mut last_error = Failure::usage(format!(
-        "--ca-fingerprint is for a cluster, and {urls} is none"
+        "--ca-fingerprint requires an https URL, but got {urls}"
     ))
     .allowed("https://HOST:PORT");
     for address in urls
@@ -17,8 +17,10 @@ pub async fn fetch_ca_certificate(urls: &str, fingerprint: &str) -> Result<Strin
         .filter_map(|url| url.strip_prefix("https://"))
     {
         let to_failure = |error: &dyn std::fmt::Display| {
-            Failure::unavailable(format!("no authority from {address}: {error}"))
-                .hint("compare the fingerprint with `platform cluster status` on a coordinator")
+            Failure::unavailable(format!(
+                "failed to fetch the CA certificate from {address}: {error}"
+            ))
+            .hint("compare the fingerprint with `platform cluster status` on a coordinator")
         };
         let tls_config = pinned_client_config(fingerprint).map_err(|error| to_failure(&error))?;
         match call(

@@ -85,7 +85,7 @@ impl Client {
             addresses.push(check_url(url, has_ca)?);
         }
         let tls_config = anonymous_client_config(endpoint.ca_pem.as_deref()).map_err(|error| {
-            Failure::error(format!("the authority kept here is spoilt: {error}"))
+            Failure::error(format!("the saved CA certificate is invalid: {error}"))
         })?;
         let (base, connector) = if addresses.len() > 1 {
             let any = connector(tls_config).with_addresses(addresses);
@@ -169,7 +169,7 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<T, Failure> {
         let bytes = serde_json::to_vec(body)
-            .map_err(|error| Failure::error(format!("cannot write the request: {error}")))?;
+            .map_err(|error| Failure::error(format!("failed to serialize the request: {error}")))?;
         let payload = Payload::Memory {
             content_type: "application/json",
             bytes: bytes.into(),
@@ -270,10 +270,10 @@ impl Client {
                 Ok(bytes) => {
                     return serde_json::from_slice(&bytes).map_err(|error| {
                         Failure::error(format!(
-                            "{} answered {path} with something else than expected: {error}",
+                            "unexpected response from {} for {path}: {error}",
                             self.url()
                         ))
-                        .hint("compare `platform --version` here and there")
+                        .hint("compare `platform --version` on this machine and on the server")
                     });
                 }
                 // The answer broke off half-way: the same question with the same key is safe.
@@ -338,9 +338,9 @@ impl Client {
                     .header(header::CONTENT_LENGTH, *size_bytes);
             }
         }
-        let request = request
-            .body(body(payload))
-            .map_err(|error| Failure::usage(format!("cannot ask {}: {error}", self.url())))?;
+        let request = request.body(body(payload)).map_err(|error| {
+            Failure::usage(format!("invalid request to {}: {error}", self.url()))
+        })?;
         let large = matches!(payload, Payload::File { .. });
         let pending = self.http.request(request);
         let result = if large {
@@ -348,7 +348,7 @@ impl Client {
         } else {
             match tokio::time::timeout(RESPONSE_TIMEOUT, pending).await {
                 Ok(result) => result,
-                Err(_) => return Err(self.no_response_error("no answer within 60 s", is_write)),
+                Err(_) => return Err(self.no_response_error("timed out after 60 s", is_write)),
             }
         };
         self.check_response(method, path, result, is_write).await
@@ -365,7 +365,9 @@ impl Client {
         let request = self
             .request(&Method::POST, path)
             .body(StreamBody::new(frames).boxed_unsync())
-            .map_err(|error| Failure::usage(format!("cannot ask {}: {error}", self.url())))?;
+            .map_err(|error| {
+                Failure::usage(format!("invalid request to {}: {error}", self.url()))
+            })?;
         let result = self.http.request(request).await;
         let response = self
             .check_response(Method::POST, path, result, false)
@@ -416,15 +418,17 @@ impl Client {
 
     fn no_response_error(&self, reason: &str, outcome_unknown: bool) -> Failure {
         let failure = Failure::unavailable(format!(
-            "no answer from the platform at {}: {reason}",
+            "no response from the platform at {}: {reason}",
             self.url()
         ));
         if outcome_unknown {
             failure.hint(
-                "it may or may not have been done: look with `platform ps` before asking again",
+                "the request may or may not have been applied; check with `platform ps` before retrying",
             )
         } else {
-            failure.hint("is it running? start it with `platform up`, or name another with --url")
+            failure.hint(
+                "is it running? start it with `platform up`, or choose another server with --url",
+            )
         }
     }
 
@@ -459,7 +463,7 @@ impl Client {
         };
         let message = match third_party_error_message(&bytes) {
             Some(text) => text,
-            None => format!("{} answered {method} {path} with {status}", self.url()),
+            None => format!("{} responded to {method} {path} with {status}", self.url()),
         };
         Failure::from_server(ErrorBody {
             code: code.to_owned(),
@@ -517,14 +521,14 @@ async fn read_body(mut body: Incoming) -> Result<Bytes, Failure> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             Failure::unavailable(format!(
-                "the answer broke off: {}",
+                "the response was interrupted: {}",
                 describe_transport_error(&error)
             ))
         })?;
         if let Ok(chunk) = frame.into_data() {
             if buffer.len() + chunk.len() > MAX_RESPONSE_BYTES {
-                return Err(Failure::error("the answer is larger than 256 MiB")
-                    .hint("ask for less with --limit"));
+                return Err(Failure::error("the response is larger than 256 MiB")
+                    .hint("request fewer results with --limit"));
             }
             buffer.extend_from_slice(&chunk);
         }
@@ -541,7 +545,7 @@ pub fn describe_transport_error(error: &(dyn std::error::Error + 'static)) -> St
     {
         Some(std::io::ErrorKind::ConnectionRefused) => "connection refused".to_owned(),
         Some(std::io::ErrorKind::ConnectionReset | std::io::ErrorKind::BrokenPipe) => {
-            "the connection was cut".to_owned()
+            "connection reset".to_owned()
         }
         _ => root_cause.to_string(),
     }
@@ -558,7 +562,7 @@ fn check_url(url: &str, has_ca: bool) -> Result<http::Uri, Failure> {
         Some("http") => false,
         Some("https") if has_ca => true,
         Some("https") => {
-            return Err(invalid("the cluster's authority is not known here").hint(format!(
+            return Err(invalid("the cluster's CA certificate is not saved on this machine").hint(format!(
                 "platform login --url {url} --ca-fingerprint FINGERPRINT, as `platform cluster status` prints it"
             )));
         }
@@ -590,7 +594,7 @@ fn new_idempotency_key() -> Result<String, Failure> {
 pub fn random_hex(bytes: usize) -> Result<String, Failure> {
     let mut random = vec![0u8; bytes];
     getrandom::fill(&mut random)
-        .map_err(|error| Failure::error(format!("no randomness from the system: {error}")))?;
+        .map_err(|error| Failure::error(format!("failed to generate random bytes: {error}")))?;
     Ok(hex::encode(random))
 }
 

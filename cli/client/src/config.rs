@@ -33,7 +33,7 @@ pub struct Endpoint {
 pub fn home() -> Result<PathBuf, Failure> {
     if let Some(home) = std::env::var_os("PLATFORM_HOME").filter(|value| !value.is_empty()) {
         return std::path::absolute(PathBuf::from(home))
-            .map_err(|error| Failure::error(format!("PLATFORM_HOME is not usable: {error}")));
+            .map_err(|error| Failure::error(format!("invalid PLATFORM_HOME: {error}")));
     }
     match std::env::var_os("HOME").filter(|value| !value.is_empty()) {
         Some(home) => Ok(PathBuf::from(home).join(".engineersofai-platform")),
@@ -64,11 +64,8 @@ pub fn read_client_file(home: &Path) -> Result<Option<ClientFile>, Failure> {
         Err(error) => return Err(on_path("read", &path)(error)),
     };
     serde_json::from_str(&text).map(Some).map_err(|error| {
-        Failure::error(format!(
-            "{} is not what `platform login` writes: {error}",
-            path.display()
-        ))
-        .hint("platform login --url URL")
+        Failure::error(format!("failed to parse {}: {error}", path.display()))
+            .hint("platform login --url URL")
     })
 }
 
@@ -111,7 +108,7 @@ pub fn endpoint(
         (Some(url), _) => trim(url),
         (None, Some(file)) => trim(&file.url),
         (None, None) => {
-            return Err(Failure::unauthenticated("no platform is known here")
+            return Err(Failure::unauthenticated("no platform is configured")
                 .hint("start one with `platform up`, or `platform login --url URL`"));
         }
     };
@@ -126,10 +123,10 @@ pub fn endpoint(
         }
     };
     if token.is_empty() || !token.bytes().all(|byte| (0x21..=0x7e).contains(&byte)) {
-        return Err(Failure::unauthenticated(
-            "the token is empty or has characters that no token has",
-        )
-        .hint("platform login --url URL"));
+        return Err(
+            Failure::unauthenticated("the token is empty or contains invalid characters")
+                .hint("platform login --url URL"),
+        );
     }
     Ok(Endpoint { url, token, ca_pem })
 }

@@ -139,13 +139,13 @@ Examples:
   # a standalone coordinator
   platform coordinator
 
-  # the first of a cluster
+  # the first coordinator of a cluster
   platform coordinator init --address one:7477
 
   # an additional one; prompts for a join token
   platform coordinator join one:7477 --token-file - --address two:7477
 
-After `init` or `join`, `platform coordinator` alone starts it again.";
+After `init` or `join`, restart it with plain `platform coordinator`.";
 
 /// `platform coordinator`.
 #[derive(Debug, Args)]
@@ -214,7 +214,7 @@ pub enum Bootstrap {
 
 const AGENT_EXAMPLES: &str = "\
 Examples:
-  # makes a join token for this node
+  # create a join token for this node
   platform cluster token --role agent --node node-7
 
   # prompts for the join token; later starts need none of these options
@@ -270,13 +270,13 @@ pub enum AgentCommand {
 
 const INSTALL_EXAMPLES: &str = "\
 Examples:
-  # on any machine: makes a join token
+  # on any machine: create a join token
   platform cluster token --role agent --node node-7
 
   # prompts for the join token
   sudo platform agent install --url https://one:7477 --join-file - --node node-7
 
-  # what a newer program would change
+  # preview an upgrade
   sudo platform agent install --dry-run";
 
 /// `platform agent install`.
@@ -314,7 +314,7 @@ pub struct Doctor {
 
 const GATEWAY_EXAMPLES: &str = "\
 Examples:
-  # the token that it needs
+  # create a gateway token
   platform tokens create --user gateway-1 --role gateway --quiet > gateway.token
 
   platform gateway --url http://127.0.0.1:7477 --token-file gateway.token \\
@@ -322,7 +322,7 @@ Examples:
   platform gateway --token-file gateway.token --listen 0.0.0.0:443 \\
       --certificate chain.pem --key key.pem
 
-Two gateways side by side make the restart of one a matter of nobody: stop one, and the other serves on.";
+Run two gateways so that either can restart without downtime.";
 
 /// `platform gateway`.
 #[derive(Debug, Args)]

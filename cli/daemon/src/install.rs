@@ -70,7 +70,7 @@ pub fn service_data_folder() -> Result<Option<PathBuf>, Failure> {
         return Ok(None);
     }
     if !rustix::process::geteuid().is_root() {
-        let failure = Failure::forbidden("only root can look into this machine's agent");
+        let failure = Failure::forbidden("only root can inspect the installed agent service");
         return Err(failure.hint("run it with sudo: sudo platform agent doctor"));
     }
     Ok(Some(Path::new("/").join(DATA_FOLDER)))
@@ -119,28 +119,28 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
         let line = |step: &InstallStep| format!("{:9}  {}\n", step.outcome, step.what);
         let mut text: String = steps.iter().map(line).collect();
         if install.dry_run {
-            text.push_str("nothing was done: this was a dry run\n");
+            text.push_str("dry run: nothing was changed\n");
         } else if is_live_system {
             text.push_str(
-                "its log: journalctl -u platform-agent · what it lacks: platform agent doctor\n",
+                "view logs: journalctl -u platform-agent · check the node: platform agent doctor\n",
             );
         }
         let is_kept_unit =
             |step: &&InstallStep| step.outcome == "kept" && step.what.ends_with(".service");
         for unit in steps.iter().filter(is_kept_unit) {
             text.push_str(&format!(
-                "{} is not as this version has it; to compare, move it away and install again\n",
+                "{} differs from this version's unit; to compare, move it away and install again\n",
                 unit.what
             ));
         }
         if has_old_watchdog {
             text.push_str(&format!(
-                "runs are still held by the program of before; {RESTART_WATCHDOG_HINT}\n"
+                "the watchdog still runs the previous binary; {RESTART_WATCHDOG_HINT}\n"
             ));
         }
         if !settings::is_enabled(&configured, "containers_only") {
             text.push_str(&format!(
-                "runs without an image are processes of root here; {CONTAINERS_ONLY_HINT}\n"
+                "runs without an image run as root on this node; {CONTAINERS_ONLY_HINT}\n"
             ));
         }
         text
@@ -155,13 +155,13 @@ pub async fn run(global: &Global, printer: &Printer, install: Install) -> Outcom
 fn require_root_and_systemd() -> Result<(), Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(
-            Failure::forbidden("a service of the machine is installed by root")
+            Failure::forbidden("installing a system service requires root")
                 .hint("sudo platform agent install …; or --dry-run"),
         );
     }
     if !Path::new("/run/systemd/system").exists() {
         return Err(Failure::error("this machine does not run systemd")
-            .hint("start `platform agent` by whatever starts services here; or write an image with --root DIR"));
+            .hint("start `platform agent` with this machine's service manager, or build an image with --root DIR"));
     }
     Ok(())
 }
@@ -197,8 +197,9 @@ fn is_packaged(root: &Path) -> bool {
 }
 
 fn program_and_units(root: &Path) -> Result<Vec<InstallFile>, Failure> {
-    let executable = std::env::current_exe()
-        .map_err(|error| Failure::error(format!("cannot find this program's own file: {error}")))?;
+    let executable = std::env::current_exe().map_err(|error| {
+        Failure::error(format!("failed to locate the current executable: {error}"))
+    })?;
     let program = InstallFile {
         path: root.join(PROGRAM),
         content: fs::read(&executable).map_err(on_path("read", &executable))?,
@@ -305,13 +306,14 @@ async fn join(
     let check = || match mismatched_name(load_membership(), configured) {
         None => Ok(()),
         Some(name) => {
-            let message = format!("the node has joined as {name}, and its settings say otherwise");
+            let message =
+                format!("the node joined as {name}, but its settings have a different name");
             let replace_flag = match install.root.join(SETTINGS).exists() {
                 true => " --replace",
                 false => "",
             };
             let hint =
-                format!("the same command again with --node {name}{replace_flag}, without --join");
+                format!("rerun the command with --node {name}{replace_flag}, without --join");
             Err(Failure::usage(message).hint(hint))
         }
     };
@@ -354,7 +356,7 @@ fn check_credentials(is_member: bool, configured: &Table) -> Result<(), Failure>
     if is_member || configured.contains_key("token") {
         return Ok(());
     }
-    Err(Failure::usage("this node belongs to no cluster yet")
+    Err(Failure::usage("this node has not joined a cluster")
         .hint("platform agent install --url URL --join-file -"))
 }
 
@@ -433,10 +435,10 @@ fn start(is_dry_run: bool) -> Result<InstallStep, Failure> {
     for call in calls.filter(|_| !is_dry_run) {
         let status = Command::new("systemctl").args(*call).status();
         let status =
-            status.map_err(|error| Failure::error(format!("cannot call systemctl: {error}")))?;
+            status.map_err(|error| Failure::error(format!("failed to run systemctl: {error}")))?;
         if !status.success() {
             let failure =
-                Failure::error(format!("systemctl {} ended with {status}", call.join(" ")));
+                Failure::error(format!("systemctl {} failed with {status}", call.join(" ")));
             return Err(failure.hint("journalctl -u platform-agent -n 50"));
         }
     }
@@ -454,7 +456,7 @@ mod tests {
     fn install_requires_membership_or_token() {
         let configured: Table = "url = 'https://one:7477'".parse().unwrap();
         insta::assert_snapshot!(check_credentials(false, &configured).unwrap_err(), @r"
-        this node belongs to no cluster yet
+        this node has not joined a cluster
           hint: platform agent install --url URL --join-file -
         ");
         assert_eq!(check_credentials(true, &configured), Ok(()));

@@ -51,7 +51,7 @@ pub fn acquire(folder: &Path) -> Result<DataFolderLock, Failure> {
             holder.url
         );
         return Err(Failure::error(message).hint(format!(
-            "use that one, stop it with `kill {}`, or give this one --data DIR",
+            "use that instance, stop it with `kill {}`, or pass a different --data DIR",
             holder.pid
         )));
     };

@@ -145,8 +145,11 @@ fn flags(service: &str, text: &str) -> Result<Vec<String>, Failure> {
                 Value::Integer(number) => number.to_string(),
                 Value::Float(number) => number.to_string(),
                 _ => {
-                    let failure = Failure::usage(format!("`{name}` is {}", value.type_str()));
-                    return Err(failure.allowed("a text, a number, or a list of them"));
+                    let failure = Failure::usage(format!(
+                        "`{name}` has unsupported type {}",
+                        value.type_str()
+                    ));
+                    return Err(failure.allowed("a string, a number, or a list of them"));
                 }
             };
             flags.push(format!("{flag}={value}"));
@@ -177,7 +180,8 @@ fn key(argument: &Arg) -> String {
 /// A settings file with these set, and every other key explained but those that are left out.
 pub fn template(service: &str, values: &Table, omitted: &[&str]) -> String {
     let mut text = format!(
-        "# Settings of `platform {service}`. Each is a flag of that command, and one given there counts before this file.\n"
+        "# Settings for `platform {service}`. Each key is a flag of that command; command-line flags take \
+         precedence.\n"
     );
     let command = command(service);
     let is_included = |argument: &&Arg| {
@@ -331,7 +335,7 @@ mod tests {
             unknown.contains("`pol`") && unknown.contains("pool"),
             "{unknown}"
         );
-        assert!(error_for("[pool]\na = 1").contains("`pool` is table"));
+        assert!(error_for("[pool]\na = 1").contains("`pool` has unsupported type table"));
         assert!(
             error_for("pool = ").contains("TOML"),
             "{}",

@@ -48,7 +48,7 @@ impl Service {
 /// What to log, as it stands on the command line.
 fn log_filter(text: &str) -> Result<EnvFilter, Failure> {
     EnvFilter::try_new(text).map_err(|error| {
-        Failure::usage(format!("`{text}` is not a log filter: {error}"))
+        Failure::usage(format!("invalid log filter `{text}`: {error}"))
             .allowed("error, warn, info, debug, trace, or target=level,target=level")
     })
 }
@@ -63,7 +63,7 @@ pub(crate) fn init_logging(printer: &Printer, logging: &LoggingArgs) -> Result<(
         LogFormat::Text => subscriber.try_init(),
         LogFormat::Json => subscriber.json().with_ansi(false).try_init(),
     };
-    started.map_err(|error| Failure::error(format!("cannot start logging: {error}")))
+    started.map_err(|error| Failure::error(format!("failed to initialise logging: {error}")))
 }
 
 impl NodeArgs {
@@ -97,7 +97,7 @@ impl NodeArgs {
         };
         let name = self.node.clone().or(joined_as).unwrap_or_else(host_name);
         let mut config = AgentConfig::new(url, credentials, name, data).map_err(|error| {
-            Failure::error(format!("cannot find this program's own file: {error}"))
+            Failure::error(format!("failed to locate the current executable: {error}"))
         })?;
         config.pool = self.pool().to_owned();
         config.rack.clone_from(&self.rack);
@@ -135,7 +135,9 @@ fn render_metrics() -> String {
 pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
     let handle = PrometheusBuilder::new()
         .install_recorder()
-        .map_err(|error| Failure::error(format!("cannot record metrics: {error}")))?;
+        .map_err(|error| {
+            Failure::error(format!("failed to install the metrics recorder: {error}"))
+        })?;
     let _ = RECORDER.set(handle.clone());
     let upkeep = handle.clone();
     tokio::spawn(async move {
@@ -151,8 +153,9 @@ pub(crate) fn init_metrics() -> Result<PrometheusHandle, Failure> {
 
 /// Ends when the process is asked to stop; a second time ends the process at once.
 pub(crate) fn stop_on_signal() -> Result<CancellationToken, Failure> {
-    let signal_error =
-        |error: std::io::Error| Failure::error(format!("cannot listen for signals: {error}"));
+    let signal_error = |error: std::io::Error| {
+        Failure::error(format!("failed to install signal handler: {error}"))
+    };
     let mut interrupt = signal(SignalKind::interrupt()).map_err(signal_error)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(signal_error)?;
     let shutdown = CancellationToken::new();
@@ -186,7 +189,7 @@ fn parse_devices(specs: &[String], readings: Option<PathBuf>) -> Result<DeviceSo
         .map(|text| {
             text.parse().map_err(|error| {
                 Failure::usage(format!("--devices {text}: {error}"))
-                    .allowed("NxMODEL-MEMORY, as 8xA100-80G; or none")
+                    .allowed("NxMODEL-MEMORY, such as 8xA100-80G; or none")
             })
         })
         .collect::<Result<Vec<_>, _>>()
@@ -241,7 +244,7 @@ pub(crate) fn check_loopback(flag: &str, listen: SocketAddr) -> Result<(), Failu
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "{flag} {listen} is reachable from other machines, and there is no TLS yet"
+        "{flag} {listen} is reachable from other machines, and this listener has no TLS"
     ))
     .allowed(format!("127.0.0.1:{0} or [::1]:{0}", listen.port()))
     .hint(format!(
@@ -255,7 +258,9 @@ pub(crate) fn coordinator_error(error: coordinator::CoordinatorError) -> Failure
     let in_use = matches!(&error, coordinator::CoordinatorError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
     let failure = Failure::error(error.to_string());
     if in_use {
-        failure.hint("another program has this port; choose one with --listen 127.0.0.1:PORT (0: any free one)")
+        failure.hint(
+            "the port is in use; choose another with --listen 127.0.0.1:PORT (0 picks a free port)",
+        )
     } else {
         failure
     }
@@ -286,9 +291,9 @@ pub(crate) fn load_certificate(
 /// Why a gateway did not start, with what to do.
 pub(crate) fn gateway_error(error: GatewayError) -> Failure {
     let in_use = matches!(&error, GatewayError::Listen { source, .. } if source.kind() == ErrorKind::AddrInUse);
-    let failure = Failure::error(format!("the gateway cannot start: {error}"));
+    let failure = Failure::error(format!("failed to start the gateway: {error}"));
     if in_use {
-        failure.hint("another program has this port; choose another (0: any free one)")
+        failure.hint("the port is in use; choose another (0 picks a free port)")
     } else {
         failure
     }
@@ -309,7 +314,7 @@ mod tests {
             Ok(())
         );
         insta::assert_snapshot!(check_loopback("--listen", "0.0.0.0:7477".parse().unwrap()).unwrap_err(), @r"
-        --listen 0.0.0.0:7477 is reachable from other machines, and there is no TLS yet
+        --listen 0.0.0.0:7477 is reachable from other machines, and this listener has no TLS
           allowed: 127.0.0.1:7477 or [::1]:7477
           hint: from another machine: ssh -L 7477:127.0.0.1:7477 HOST
         ");

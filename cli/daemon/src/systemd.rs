@@ -78,8 +78,9 @@ pub struct Reload {
 impl Reload {
     /// From now on; `stops` is cancelled when it is asked for.
     pub fn on_hangup(shutdown: CancellationToken) -> Result<Self, Failure> {
-        let mut hangup = signal(SignalKind::hangup())
-            .map_err(|error| Failure::error(format!("cannot listen for signals: {error}")))?;
+        let mut hangup = signal(SignalKind::hangup()).map_err(|error| {
+            Failure::error(format!("failed to install signal handler: {error}"))
+        })?;
         let reload = Self {
             arguments: strip_single_use_args(std::env::args_os()),
             requested: CancellationToken::new(),
@@ -94,7 +95,9 @@ impl Reload {
                         return;
                     }
                     Err(reason) => {
-                        eprintln!("error: not started anew, for the settings are wrong: {reason}")
+                        eprintln!(
+                            "error: not restarting because the settings are invalid: {reason}"
+                        )
                     }
                 }
             }
@@ -113,7 +116,7 @@ impl Reload {
         let mut command = Command::new(&program);
         let error = command.args(&self.arguments[1..]).envs(token).exec();
         Err(Failure::error(format!(
-            "cannot start {} anew: {error}",
+            "failed to restart {}: {error}",
             program.display()
         )))
     }

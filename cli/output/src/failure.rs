@@ -26,29 +26,30 @@ pub mod exit {
 
 /// The table of exit codes, for the reference page and for `platform --help`.
 pub const EXIT_CODES: &[(&str, &str)] = &[
-    ("0", "done"),
-    ("1", "an error"),
-    ("2", "the command line is wrong"),
+    ("0", "success"),
+    ("1", "general error"),
+    ("2", "invalid command line"),
     ("3", "unauthenticated or forbidden"),
     ("4", "not found"),
-    ("5", "refused at admission"),
+    ("5", "rejected at admission"),
     ("6", "unavailable: the outcome is unknown"),
     (
         "124",
-        "run, wait, logs -f: the time limit ended the workload",
+        "run, wait, logs -f: the workload reached its time limit",
     ),
     (
         "125",
-        "run, wait, logs -f: the platform failed it (node lost, launch failed)",
+        "run, wait, logs -f: platform failure (node lost, launch failed)",
     ),
     (
         "128+N",
         "run, wait, logs -f: signal N ended the workload; 137: it ran out of memory, or was killed",
     ),
-    ("130", "detached by Ctrl-C; the run goes on"),
+    ("130", "detached by Ctrl-C; the run continues"),
     (
         "143",
-        "run, wait, logs -f: the run was cancelled; one that is preempted or evicted goes on elsewhere, and has none yet",
+        "run, wait, logs -f: the run was cancelled (a preempted or evicted run is requeued and has no exit \
+         code yet)",
     ),
     ("other", "run, wait, logs -f: the workload's own exit code"),
 ];

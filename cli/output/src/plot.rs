@@ -32,7 +32,7 @@ pub fn plot(curves: &[Curve], x_label: &str, paint: Paint) -> String {
         points.filter(|(x, y)| x.is_finite() && y.is_finite())
     };
     if all().next().is_none() {
-        return "no numbers to draw\n".to_owned();
+        return "no finite values to plot\n".to_owned();
     }
     let (left, right) = range(all().map(|(x, _)| *x));
     let (low, high) = range(all().map(|(_, y)| *y));
@@ -94,7 +94,7 @@ pub fn plot(curves: &[Curve], x_label: &str, paint: Paint) -> String {
         let (min, max) = range(values);
         let newest = curve.points.last().map_or(f64::NAN, |(_, y)| *y);
         text.push_str(&format!(
-            "{:margin$}  {mark} {}: last {}, least {}, most {}\n",
+            "{:margin$}  {mark} {}: last {}, min {}, max {}\n",
             "",
             curve.name,
             metric(newest),
@@ -163,7 +163,7 @@ mod tests {
         };
         assert_eq!(
             plot(&[non_finite], "step", Paint::default()),
-            "no numbers to draw\n"
+            "no finite values to plot\n"
         );
         let one = Curve {
             name: "one".to_owned(),

@@ -70,7 +70,7 @@ impl Printer {
             };
             if code != exit::DONE {
                 self.failure(&Failure::error(format!(
-                    "cannot write to standard output: {error}"
+                    "failed to write to standard output: {error}"
                 )));
             }
             std::process::exit(i32::from(code));
@@ -167,7 +167,7 @@ impl Printer {
     pub fn confirm(&self, question: &str) -> Result<(), Failure> {
         if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
             return Err(
-                Failure::usage(format!("{question} (there is no terminal to ask on)"))
+                Failure::usage(format!("{question} (cannot prompt without a terminal)"))
                     .hint("pass --yes"),
             );
         }
@@ -226,14 +226,14 @@ fn missing_records_warning(missing: &MissingRecords, paint: Paint) -> String {
         since_us => amounts::utc(since_us),
     };
     let hint = if missing.other_coordinators {
-        "the coordinators that led at that time have them. Give all coordinators one database, with \
-         --database: see \"Three coordinators\" in docs/install.md"
+        "the coordinators that were leader at the time have the records. Start all coordinators with the \
+         same --database: see \"Three coordinators\" in docs/install.md"
     } else {
-        "they went to another database, or were lost with one: see \"Restore\" in docs/maintain.md"
+        "the records were written to another database or were lost: see \"Restore\" in docs/maintain.md"
     };
     format!(
-        "{} this is not complete: the database lacks {} records from {since} to {}, and what was tracked \
-         in that time\n  {} {hint}",
+        "{} this report is incomplete: the database lacks {} records from {since} to {}, and the tracking \
+         data for that period\n  {} {hint}",
         paint.yellow("warning:"),
         missing.records,
         amounts::utc(missing.until_us),

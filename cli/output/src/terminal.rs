@@ -35,7 +35,8 @@ impl ModeGuard {
     }
 
     fn apply(change: impl FnOnce(&mut Termios)) -> Result<Self, Failure> {
-        let mode_error = |error| Failure::error(format!("cannot change the terminal: {error}"));
+        let mode_error =
+            |error| Failure::error(format!("failed to set the terminal mode: {error}"));
         let original = tcgetattr(stdin()).map_err(mode_error)?;
         let mut changed = original.clone();
         change(&mut changed);
@@ -59,7 +60,7 @@ pub fn read_secret_file(printer: &Printer, file: &Path, label: &str) -> Result<S
     };
     match secret.trim() {
         "" => Err(Failure::usage(format!(
-            "{} holds no {label}",
+            "{} contains no {label}",
             file.display()
         ))),
         secret => Ok(secret.to_owned()),
@@ -71,7 +72,7 @@ pub fn read_secret_file(printer: &Printer, file: &Path, label: &str) -> Result<S
 pub fn read_secret(printer: &Printer, label: &str) -> Result<String, Failure> {
     let mut text = String::new();
     let read = if stdin().is_terminal() {
-        printer.stderr_line(&format!("{label}, then Enter (it is not shown):"));
+        printer.stderr_line(&format!("{label} (input is hidden):"));
         let _guard = ModeGuard::no_echo()?;
         stdin().read_line(&mut text)
     } else {
@@ -79,7 +80,7 @@ pub fn read_secret(printer: &Printer, label: &str) -> Result<String, Failure> {
     };
     read.map_err(|error| {
         Failure::error(format!(
-            "cannot read the {label} from standard input: {error}"
+            "failed to read the {label} from standard input: {error}"
         ))
     })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())

@@ -18,12 +18,12 @@ const UNSUPPORTED_FILES: [(&str, &str); 8] = [
     ("pixi.toml", LIST_HINT),
     (
         "Pipfile",
-        "write them down with: pipenv requirements > requirements.txt",
+        "export them with: pipenv requirements > requirements.txt",
     ),
     ("setup.py", INSTALL_HINT),
     ("setup.cfg", INSTALL_HINT),
 ];
-const LIST_HINT: &str = "list them in requirements.txt, or bring an --image that has them";
+const LIST_HINT: &str = "list them in requirements.txt, or use an --image that has them";
 const INSTALL_HINT: &str = "install the project with: echo . > requirements.txt";
 
 /// What a folder without a requirements.txt declares.
@@ -47,7 +47,7 @@ impl ProjectDependencies {
             // Beside a project with metadata it is a shim of it.
             let is_shim = has_project && hint == INSTALL_HINT;
             if folder.join(name).is_file() && !is_shim && declares_dependencies(folder, name) {
-                let message = format!("packages that {name} names are not installed: {hint}");
+                let message = format!("packages listed in {name} are not installed: {hint}");
                 found.warnings.push(message);
             }
         }
@@ -74,7 +74,7 @@ impl ProjectDependencies {
                 self.requirements = (!packages.is_empty()).then(|| (name.into_owned(), packages));
             }
             Err(error) => self.warnings.push(format!(
-                "packages that {name} lists are not installed: {}",
+                "packages listed in {name} are not installed: {}",
                 error.message()
             )),
         }
@@ -95,7 +95,7 @@ impl ProjectDependencies {
             Ok(table) => table,
             Err(message) => {
                 let message =
-                    format!("packages that {PYPROJECT} names are not installed: {message}");
+                    format!("packages listed in {PYPROJECT} are not installed: {message}");
                 self.warnings.push(message);
                 return true;
             }
@@ -104,8 +104,8 @@ impl ProjectDependencies {
             let poetry = table.get("tool").and_then(|tool| tool.get("poetry"));
             if poetry.is_some_and(|poetry| poetry.get("dependencies").is_some()) {
                 self.warnings.push(format!(
-                    "packages that {PYPROJECT} names for Poetry are not installed: write them down with: poetry export \
-                     -o requirements.txt"
+                    "Poetry dependencies in {PYPROJECT} are not installed: export them with: poetry export -o \
+                     requirements.txt"
                 ));
             }
             return poetry.is_some();
@@ -125,7 +125,7 @@ impl ProjectDependencies {
                 return true;
             }
             Some(Err(message)) => self.warnings.push(format!(
-                "versions are not those of {UV_LOCK}, because uv cannot read it here: {message}"
+                "ignoring the versions in {UV_LOCK} because uv failed to export it: {message}"
             )),
             None => {}
         }
@@ -147,14 +147,15 @@ impl ProjectDependencies {
         };
         if source.get("index").is_some() {
             self.warnings.push(format!(
-                "{package} may come from another index than {PYPROJECT} says: write its version down with: uv lock"
+                "{package} may be installed from a different index than {PYPROJECT} specifies: pin its version \
+                 with: uv lock"
             ));
             return Some(dependency);
         }
         let requirement = from_source(&dependency, source);
         if requirement.is_none() {
             self.warnings.push(format!(
-                "{package} is not installed, for only uv knows where {PYPROJECT} takes it from: write that down with: uv lock"
+                "{package} is not installed because only uv can resolve its source in {PYPROJECT}: run uv lock"
             ));
         }
         requirement
@@ -169,8 +170,8 @@ impl ProjectDependencies {
         let is_dynamic = string_array(project.get("dynamic")).contains(&"dependencies".to_owned());
         if is_dynamic && editable_install.is_none() {
             self.warnings.push(format!(
-                "packages that {PYPROJECT} needs are known only when it is built, and are not installed: install the \
-                 project with: echo . > requirements.txt"
+                "dynamic dependencies in {PYPROJECT} are not installed: install the project with: echo . > \
+                 requirements.txt"
             ));
             return;
         }
@@ -248,7 +249,7 @@ fn other_requirements_warning(folder: &Path) -> Option<String> {
     found.sort();
     let first = found.first()?;
     Some(format!(
-        "packages in {} are not installed: name the list that this run needs, as in --requirements {first}",
+        "packages in {} are not installed: select a file, for example with --requirements {first}",
         found.join(", ")
     ))
 }

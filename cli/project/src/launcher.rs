@@ -12,7 +12,7 @@ pub fn name(text: &str) -> Result<String, Failure> {
     match NAMES.contains(&text) {
         true => Ok(text.to_owned()),
         false => {
-            Err(Failure::usage(format!("{text:?} is not a launcher")).allowed(NAMES.join(", ")))
+            Err(Failure::usage(format!("unknown launcher {text:?}")).allowed(NAMES.join(", ")))
         }
     }
 }

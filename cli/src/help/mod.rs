@@ -123,7 +123,7 @@ pub async fn run(
         return Err(
             Failure::usage(format!("the question has {} words", words.len()))
                 .allowed(format!("up to {MAX_QUESTION_WORDS}"))
-                .hint("of a log, give only the line with the error"),
+                .hint("instead of a full log, paste only the line with the error"),
         );
     }
     root.build();
@@ -273,7 +273,7 @@ async fn request(client: &Client, printer: &Printer, verb: HelpCommand) -> Outco
             show(&request)?;
             printer.note(&match dry_run {
                 true => "nothing was sent".to_owned(),
-                false => format!("the platform team can see this now; their answer will be in: platform help show {}", request.id),
+                false => format!("request sent to the platform team; check for an answer with: platform help show {}", request.id),
             });
         }
         HelpCommand::List { all } => {

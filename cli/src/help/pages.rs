@@ -117,7 +117,8 @@ pub fn read(address: &str) -> Result<String, Failure> {
             false => sections.iter().map(Section::address).collect(),
         };
         return Err(
-            Failure::not_found(format!("the docs have no {address}")).allowed(known.join(", "))
+            Failure::not_found(format!("{address} not found in the docs"))
+                .allowed(known.join(", ")),
         );
     };
     let subsections = sections[first + 1..]

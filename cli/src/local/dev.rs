@@ -36,10 +36,10 @@ pub async fn run(printer: &Printer, mut args: RunArgs) -> Outcome {
         printer.note("--dev runs without the container image");
     }
     if !spec.secrets.is_empty() {
-        printer.note("--dev reads each secret from the environment variable of its name");
+        printer.note("--dev reads each secret from the environment variable of the same name");
     }
     if spec.nodes > 1 {
-        printer.note(&format!("--dev runs one of the {} members", spec.nodes));
+        printer.note(&format!("--dev runs only one of the {} ranks", spec.nodes));
     }
     let dev = home.join("dev");
     let id = format!("dev-{}", random_hex(4)?);
@@ -105,7 +105,7 @@ async fn devices(
         (telemetry.devices(), telemetry.cuda_indices())
     })
     .await
-    .map_err(|error| Failure::error(format!("cannot look for devices: {error}")))?;
+    .map_err(|error| Failure::error(format!("failed to detect devices: {error}")))?;
     let requested = match (spec.gpu_share_milli, spec.gpus) {
         (Some(_), _) => 1,
         (None, gpus) => gpus.map_or(1, |gpus| gpus as usize),
@@ -131,7 +131,7 @@ async fn devices(
     let explicit = spec.gpus.is_some() || spec.gpu_share_milli.is_some();
     if explicit && granted.len() < requested {
         printer.note(&format!(
-            "this machine has {} of the {requested} GPUs asked for",
+            "this machine has {} of the {requested} requested GPUs",
             granted.len()
         ));
     }
@@ -287,8 +287,8 @@ async fn start(attempt: &Attempt, folder: &Path, variables: Vec<(String, String)
         .envs(variables)
         .kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| {
-        Failure::error(format!("cannot start `{program}`: {error}"))
-            .hint("is it installed, and on PATH?")
+        Failure::error(format!("failed to start `{program}`: {error}"))
+            .hint("check that it is installed and on PATH")
     })?;
     let limit = match workload.time_limit_ms {
         0 => Duration::MAX,
@@ -299,7 +299,7 @@ async fn start(attempt: &Attempt, folder: &Path, variables: Vec<(String, String)
     loop {
         tokio::select! {
             ended = child.wait() => {
-                let status = ended.map_err(|error| Failure::error(format!("lost sight of `{program}`: {error}")))?;
+                let status = ended.map_err(|error| Failure::error(format!("failed to wait for `{program}`: {error}")))?;
                 return Ok(exit_code(status));
             }
             // The terminal has told the workload as well; it decides, and we wait for it.

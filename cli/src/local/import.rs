@@ -19,13 +19,13 @@ pub enum Import {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  # count what is there
+  # count what would be imported
   platform import mlflow http://mlflow.example:5000 --dry-run
 
   platform import mlflow ./mlruns
   platform import mlflow sqlite:///mlflow.db --experiment churn
 
-Needs MLflow's Python package: pip install mlflow. Stopped and started again, it goes on where it was.")]
+Needs MLflow's Python package: pip install mlflow. An interrupted import resumes when you run it again.")]
 pub struct Mlflow {
     /// Server, folder or database, as MLflow takes it for a tracking URI
     #[arg(value_name = "SOURCE")]
@@ -67,8 +67,11 @@ pub async fn run(client: &Client, printer: &Printer, verb: Import) -> Outcome {
     let path = [sdk.display().to_string(), inherited];
     import.env("PYTHONPATH", path.join(":").trim_end_matches(':'));
     let status = import.status().await.map_err(|error| {
-        Failure::error(format!("cannot start {}: {error}", args.python.display()))
-            .hint("install Python 3.9 or later, or name it with --python")
+        Failure::error(format!(
+            "failed to start {}: {error}",
+            args.python.display()
+        ))
+        .hint("install Python 3.9 or later, or pass its path with --python")
     })?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(code.unwrap_or(exit::ERROR))

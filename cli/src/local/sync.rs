@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 const EXAMPLES: &str = "\
 A training run that could not reach its platform keeps its metrics, files and models under \
-$PLATFORM_HOME/spool. `platform sync` sends them. Sending twice stores nothing twice.";
+$PLATFORM_HOME/spool. `platform sync` sends them. Running it again creates no duplicates.";
 
 /// `platform sync`.
 #[derive(Debug, Args)]
@@ -204,12 +204,16 @@ impl HttpDestination<'_> {
             return Ok(());
         }
         let Ok(file) = std::fs::File::open(self.writer.files().join(address)) else {
-            self.note(&format!("the bytes of `{path}` are no longer in the spool"));
+            self.note(&format!(
+                "the contents of `{path}` are no longer in the spool"
+            ));
             return Ok(());
         };
         let size_bytes = file
             .metadata()
-            .map_err(|error| Failure::error(format!("cannot read {path} in the spool: {error}")))?
+            .map_err(|error| {
+                Failure::error(format!("failed to read {path} in the spool: {error}"))
+            })?
             .len();
         let payload = Payload::File {
             file: Arc::new(file),
@@ -263,10 +267,7 @@ impl Destination for HttpDestination<'_> {
         for result in response.results {
             if let Some(error) = &result.error {
                 self.sent.refused += 1;
-                self.note(&format!(
-                    "record {} was not taken: {error}",
-                    result.sequence
-                ));
+                self.note(&format!("record {} was rejected: {error}", result.sequence));
             }
             results.push(serde_json::to_string(&result).map_err(std::io::Error::from)?);
         }

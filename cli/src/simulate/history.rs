@@ -40,10 +40,8 @@ pub async fn run(
         &[("since_us", Some(since_us.to_string()))],
     );
     let frame = read_frame(&client.bytes(&path).await?).map_err(|error| {
-        Failure::error(format!(
-            "the platform's settings could not be read: {error}"
-        ))
-        .hint("compare `platform --version` here and there")
+        Failure::error(format!("failed to decode the platform's settings: {error}"))
+            .hint("check that `platform --version` is the same on the client and the server")
     })?;
     let proposed = changes
         .map(|changes| propose(frame.clone(), &changes).map_err(invalid_proposal))
@@ -51,7 +49,7 @@ pub async fn run(
     if history.runs.is_empty() {
         return Err(
             Failure::not_found(format!("no run since {}", amounts::utc(since_us)))
-                .hint("name an earlier moment, as in: platform simulate --history 90d"),
+                .hint("choose an earlier start, such as: platform simulate --history 90d"),
         );
     }
     let capacity_milli = frame
@@ -82,8 +80,8 @@ pub async fn run(
     };
     printer.result(&report, |paint| report::comparison(&report, paint))?;
     printer.note(&format!(
-        "{} replayed {:.0} times as fast as they passed, on the nodes of today, all of them ready; a run holds \
-         devices as long as its last attempt did, and in full again after it was stopped; budgets are left out",
+        "{} replayed at {:.0}x real time; assumes that all current nodes are ready, each run takes as long \
+         as its last attempt, preempted runs restart from scratch, and no budgets apply",
         duration(until_us - since_us),
         report.times_real_time
     ));
@@ -169,7 +167,7 @@ fn count_rejections(
 }
 
 fn invalid_proposal(rejection: Rejection) -> Failure {
-    let mut failure = Failure::usage(format!("the proposal is refused: {}", rejection.message));
+    let mut failure = Failure::usage(format!("invalid proposal: {}", rejection.message));
     failure.body.allowed = rejection.allowed;
     failure.body.hint = rejection.hint;
     failure

@@ -15,8 +15,8 @@ use queue::Queue;
 use std::path::PathBuf;
 
 const HISTORY_EXAMPLES: &str = "\
-With --history, what happened is shown beside a replay with today's quotas and, with --quotas, one with \
-those proposed. The replay runs here, not on the coordinator. The file is TOML:
+With --history, the actual results are compared with a replay under the current quotas and, with --quotas, \
+under the proposed ones. The replay runs locally, not on the coordinator. The file is TOML:
   [[quota]]      # replaces the tenant's quota in the pool
   tenant = \"nlp\"
   pool = \"default\"
@@ -66,9 +66,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Simulate) -> Outcome 
         (None, Some(since)) => {
             history::run(&global.client()?, printer, &since, args.quotas.as_deref()).await
         }
-        (None, None) => {
-            Err(Failure::usage("nothing to replay was named")
-                .hint("platform simulate --history 30d"))
-        }
+        (None, None) => Err(Failure::usage("no history or trace to replay was given")
+            .hint("platform simulate --history 30d")),
     }
 }

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 const EXAMPLES: &str = "\
 Without --order, each line `<index>,<pod name>` on standard input is answered at once with a line \
-`<node>,<gpu>:<thousandths>|...`; a lone comma is a refusal. With --order and --out, a whole order is \
-decided. Needs no server: the policy is the coordinator's own, and all it knows beforehand are the \
+`<node>,<gpu>:<thousandths>|...`; a lone comma means that the pod does not fit. With --order and --out, all \
+arrivals are read from a file. Runs the coordinator's policy locally. Its only advance knowledge is the \
 nodes and the list of pods.
 
 Examples:
@@ -103,8 +103,8 @@ impl PlacementSummary {
 
     fn text(&self) -> String {
         format!(
-            "{} pods asked for {} % of {} GPUs, and {} % are allocated; {} pods fitted nowhere.\n\
-             Prepared in {} ms, then {} µs a decision.",
+            "{} pods requested {} % of {} GPUs, and {} % are allocated; {} pods did not fit.\n\
+             Prepared in {} ms, then {} µs per decision.",
             self.arrivals,
             self.arrived_pct,
             self.gpus,
@@ -130,7 +130,9 @@ fn prepare(nodes: &Path, pods: &Path) -> Result<(Replay, Duration), Failure> {
 
 fn open(path: &Path) -> Result<File, Failure> {
     File::open(path).map_err(|error| match error.kind() {
-        std::io::ErrorKind::NotFound => Failure::not_found(format!("no file {}", path.display())),
+        std::io::ErrorKind::NotFound => {
+            Failure::not_found(format!("file not found: {}", path.display()))
+        }
         _ => on_path("read", path)(error),
     })
 }
@@ -152,9 +154,9 @@ mod tests {
     const PODS: &str = "name,cpu_milli,memory_mib,num_gpu,gpu_milli\np1,1000,1,1,600\n";
 
     fn files(nodes: &str, pods: &str, order: &str) -> tempfile::TempDir {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("create a temporary folder");
         for (name, content) in [("nodes", nodes), ("pods", pods), ("order", order)] {
-            fs::write(folder.path().join(name), content).expect("written");
+            fs::write(folder.path().join(name), content).expect("write the input file");
         }
         folder
     }
@@ -175,7 +177,7 @@ mod tests {
     fn writes_all_placements_to_file() {
         let folder = files(NODES, PODS, "p1\np1\n");
         assert_eq!(run_replay(&folder), Ok(exit::DONE));
-        let written = fs::read_to_string(folder.path().join("out")).expect("decisions");
+        let written = fs::read_to_string(folder.path().join("out")).expect("read the output file");
         assert_eq!(written, "arrival_index,node,gpus\n0,n1,0:600\n1,,\n");
     }
 
@@ -194,9 +196,9 @@ mod tests {
             error
                 .body
                 .message
-                .ends_with("no pod \"p2\" is in the list of pods")
+                .ends_with("pod \"p2\" not found in the pod list")
         );
-        fs::remove_file(folder.path().join("order")).expect("there");
+        fs::remove_file(folder.path().join("order")).expect("remove the order file");
         let error = run_replay(&folder).expect_err("a missing file");
         assert_eq!(error.exit, exit::NOT_FOUND);
     }
@@ -214,8 +216,8 @@ mod tests {
         let summary = PlacementSummary::new(tally, millis(120), Duration::from_micros(50));
         assert_eq!(
             summary.text(),
-            "4 pods asked for 110 % of 8 GPUs, and 97.63 % are allocated; 1 pods fitted nowhere.\n\
-             Prepared in 120 ms, then 12.5 µs a decision."
+            "4 pods requested 110 % of 8 GPUs, and 97.63 % are allocated; 1 pods did not fit.\n\
+             Prepared in 120 ms, then 12.5 µs per decision."
         );
     }
 }

@@ -111,7 +111,7 @@ fn parse(text: &str) -> Result<ProposedChanges, Failure> {
         .map(parse::duration_ms)
         .transpose()?;
     if changes == ProposedChanges::default() {
-        return Err(Failure::usage("nothing is proposed")
+        return Err(Failure::usage("the proposal contains no changes")
             .allowed("[[quota]], [[tenant]], [[pool]], [policy]")
             .hint("see an example with: platform simulate --help"));
     }
@@ -128,7 +128,7 @@ fn value_text(value: &toml::Value) -> String {
 
 fn order(text: &str) -> Result<PoolOrder, Failure> {
     PoolOrder::parse(text).ok_or_else(|| {
-        Failure::usage(format!("order {text:?} is not known"))
+        Failure::usage(format!("unknown order {text:?}"))
             .allowed(PoolOrder::ALL.map(|(_, word)| word).join(", "))
     })
 }
@@ -157,7 +157,7 @@ mod tests {
             minimum_run = "90s"
             "#,
         )
-        .expect("a good file");
+        .expect("the proposal is valid");
         let entry = &changes.quotas[0];
         assert_eq!(
             (entry.gpu_milli, entry.limit_milli, entry.lend_milli),
@@ -180,7 +180,11 @@ mod tests {
             "[policy]\nminimum_run = \"soon\"",
         ]
         .iter()
-        .map(|text| parse(text).expect_err("a refusal").to_string())
+        .map(|text| {
+            parse(text)
+                .expect_err("the proposal is invalid")
+                .to_string()
+        })
         .collect();
         insta::assert_snapshot!(errors.join("\n\n"));
     }

@@ -119,7 +119,7 @@ pub fn run(printer: &Printer, args: &Queue) -> Outcome {
     let report = Report::new(&trace, &cluster, &outcome);
     printer.result(&report, |paint| summary(&report, paint))?;
     printer.note(&format!(
-        "{} simulated in {elapsed_s:.1} s, {:.0} times as fast as they passed; schedule in {}",
+        "{} simulated in {elapsed_s:.1} s ({:.0}x real time); schedule written to {}",
         duration((report.makespan_s * SECOND_US) as u64),
         report.makespan_s / elapsed_s.max(1e-6),
         args.out.display()
@@ -130,8 +130,8 @@ pub fn run(printer: &Printer, args: &Queue) -> Outcome {
 fn open(path: &Path) -> Result<BufReader<File>, Failure> {
     File::open(path).map(BufReader::new).map_err(|error| {
         if error.kind() == std::io::ErrorKind::NotFound {
-            Failure::not_found(format!("no file {}", path.display()))
-                .hint("the path counts from the folder that you are in")
+            Failure::not_found(format!("file not found: {}", path.display()))
+                .hint("relative paths start from the current folder")
         } else {
             on_path("read", path)(error)
         }
@@ -191,7 +191,7 @@ fn summary(report: &Report, paint: Paint) -> String {
         (
             "quotas",
             format!(
-                "satisfied at least to {}, violated at most {} of the time",
+                "at least {} satisfied, violated at most {} of the time",
                 percent(report.least_quota_satisfaction),
                 percent(report.worst_quota_violation_share)
             ),
@@ -242,8 +242,8 @@ mod tests {
     fn replay(jobs: &str, cluster: &str) -> (Result<u8, Failure>, Option<String>) {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let path = |name: &str| folder.path().join(name);
-        std::fs::write(path("jobs.csv"), jobs).expect("a file");
-        std::fs::write(path("cluster.json"), cluster).expect("a file");
+        std::fs::write(path("jobs.csv"), jobs).expect("write the trace");
+        std::fs::write(path("cluster.json"), cluster).expect("write the cluster file");
         let printer = Printer::new(true, true, cli_output::Colour::Never);
         let args = Queue {
             jobs: path("jobs.csv"),
@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn what_is_wrong_with_a_file_is_said_with_what_is_allowed() {
         let error_for = |jobs: &str, cluster: &str| {
-            let failure = replay(jobs, cluster).0.expect_err("a refusal");
+            let failure = replay(jobs, cluster).0.expect_err("the input is invalid");
             assert_eq!(failure.exit, exit::USAGE);
             // The folder differs from one test to the next.
             let text = failure.to_string();
@@ -302,8 +302,8 @@ mod tests {
         let failure = open(Path::new("no-such-trace.csv")).expect_err("no such file");
         assert_eq!(failure.exit, exit::NOT_FOUND);
         insta::assert_snapshot!(failure, @r"
-        no file no-such-trace.csv
-          hint: the path counts from the folder that you are in
+        file not found: no-such-trace.csv
+          hint: relative paths start from the current folder
         ");
     }
 }

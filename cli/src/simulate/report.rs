@@ -72,15 +72,15 @@ pub fn comparison(report: &Report, paint: Paint) -> String {
         text.push_str(&leads(&report.calibration, paint));
     }
     for (reason, runs) in &report.refusals {
-        text.push_str(&format!("\nrefused {runs}: {reason}\n"));
+        text.push_str(&format!("\nrejected {runs}: {reason}\n"));
     }
     text
 }
 
 fn rows(tenant: &TenantComparison, name: String, currency: &str) -> Vec<Vec<String>> {
     let scenarios = [
-        ("happened", Some(&tenant.happened)),
-        ("today's", Some(&tenant.replayed)),
+        ("actual", Some(&tenant.happened)),
+        ("current", Some(&tenant.replayed)),
         ("proposed", tenant.proposed.as_ref()),
     ];
     scenarios
@@ -110,12 +110,12 @@ fn estimates(calibration: &Calibration) -> String {
     let (scored, within) = calibration.scored();
     if scored == 0 {
         return format!(
-            "none to score: {} runs waited of whose like too little was known",
+            "none to score: {} queued runs had too little history for an estimate",
             calibration.unknown
         );
     }
     format!(
-        "{within} of {scored} starts within the interval that was estimated ({} %); nothing known of {}",
+        "{within} of {scored} starts within the estimated interval ({} %); {} without an estimate",
         within * 100 / scored,
         calibration.unknown
     )

@@ -29,6 +29,6 @@ fn reference_page_matches_help_output() {
     let written = std::fs::read_to_string(page).unwrap_or_default();
     assert!(
         written == completion::reference(),
-        "docs/reference/cli.md is old; run: platform reference > docs/reference/cli.md"
+        "docs/reference/cli.md is out of date; run: platform reference > docs/reference/cli.md"
     );
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 /// Rust sources below a folder, without what was built.
 pub fn sources(folder: &Path, files: &mut Vec<PathBuf>) {
-    let entries = std::fs::read_dir(folder).expect("a folder of the house");
-    for path in entries.map(|entry| entry.expect("an entry").path()) {
+    let entries = std::fs::read_dir(folder).expect("read the source folder");
+    for path in entries.map(|entry| entry.expect("read the directory entry").path()) {
         if path.is_dir() && !path.ends_with("target") {
             sources(&path, files);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
@@ -61,7 +61,7 @@ fn suggested_commands_use_existing_flags() {
     root.build();
     let (mut checked, mut errors) = (0, Vec::new());
     for file in files {
-        let text = std::fs::read_to_string(&file).expect("a source is text");
+        let text = std::fs::read_to_string(&file).expect("read the source file");
         // Long examples continue on the next line after a backslash.
         let text = text.replace(" \\\\\n", " ");
         for (at, _) in text.match_indices("platform ") {
@@ -81,6 +81,6 @@ fn suggested_commands_use_existing_flags() {
             }
         }
     }
-    assert!(checked > 100, "{checked} commands were found");
+    assert!(checked > 100, "found only {checked} commands");
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }

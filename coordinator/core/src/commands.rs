@@ -65,7 +65,7 @@ macro_rules! commands {
             }
 
             /// Name in the audit.
-            #[allow(unreachable_patterns, reason = "the first arms tell more than the list does")]
+            #[allow(unreachable_patterns, reason = "the first arms override the generated ones")]
             pub fn action(&self) -> &str {
                 match self {
                     Self::AuditChange(command) => &command.action,

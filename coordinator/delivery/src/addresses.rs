@@ -62,7 +62,7 @@ pub fn parse_network(text: &str) -> Result<String, DeliveryError> {
         .parse()
         .map(|address| IpNet::from(effective_address(address)));
     let network = single.or_else(|_| text.parse::<IpNet>()).map_err(|_| {
-        DeliveryError::new(format!("{text:?} is no IP address and no network"))
+        DeliveryError::new(format!("{text:?} is not an IP address or network"))
             .hint("write it as 10.2.0.7, 10.2.0.0/16 or fd00::/8; host names cannot be allowed")
     })?;
     if network != network.trunc() {
@@ -95,7 +95,7 @@ impl AllowedNetworks {
         if contains(&self.0) {
             Ok(())
         } else if contains(&INTERNAL_NETWORKS) {
-            let message = format!("{address} is an address of the inner network");
+            let message = format!("{address} is an internal network address");
             Err(DeliveryError::new(message).hint(format!(
                 "an administrator can allow it with: platform notifications allow {address}"
             )))

@@ -118,7 +118,7 @@ async fn with_timeout<T>(
     work: impl Future<Output = Result<T, DeliveryError>>,
 ) -> Result<T, DeliveryError> {
     let timeout_error =
-        || DeliveryError::new(format!("no answer within {} s", DELIVERY_TIMEOUT.as_secs()));
+        || DeliveryError::new(format!("timed out after {} s", DELIVERY_TIMEOUT.as_secs()));
     let result = tokio::time::timeout(DELIVERY_TIMEOUT, work).await;
     result.map_err(|_| timeout_error())?
 }

@@ -1,6 +1,6 @@
 //! Sends a message by SMTP.
 //!
-//! Only an administrator can name the mail server, so the rule for inner addresses does not apply to it. Allowing its
+//! Only an administrator can name the mail server, so the rule for internal addresses does not apply to it. Allowing its
 //! address instead would open all of its ports to users' webhooks.
 
 use crate::error::DeliveryError;
@@ -32,7 +32,7 @@ pub struct MailServer {
 
 pub(crate) fn parse_address(text: &str) -> Result<Address, DeliveryError> {
     text.parse().map_err(|_| {
-        DeliveryError::new(format!("{text:?} is no e-mail address"))
+        DeliveryError::new(format!("{text:?} is not a valid e-mail address"))
             .hint("give one address, such as ana@example.com")
     })
 }
@@ -47,16 +47,14 @@ impl MailServer {
         let (user, password) = self.login.clone().unwrap_or_default();
         let lengths = [self.host.len(), self.from.len(), user.len()];
         if lengths.iter().any(|bytes| *bytes > MAX_SETTING_BYTES) || password.len() > 4096 {
-            return Err(
-                DeliveryError::new("a setting of the mail server is too long").hint(format!(
-                    "host, sender and user may have {MAX_SETTING_BYTES} bytes, the password 4096"
-                )),
-            );
+            return Err(DeliveryError::new("a setting of the mail server is too long").hint(format!(
+                "the limit is {MAX_SETTING_BYTES} bytes for host, sender and user, and 4096 for the password"
+            )));
         }
         let is_host = self.host.parse::<IpAddr>().is_ok()
             || matches!(url::Host::parse(&self.host), Ok(url::Host::Domain(_)));
         if !is_host {
-            let message = format!("{:?} is no host name and no address", self.host);
+            let message = format!("{:?} is not a valid host name or address", self.host);
             return Err(DeliveryError::new(message)
                 .hint("write it as smtp.example.com, and give the port with --port"));
         }
@@ -68,7 +66,7 @@ impl MailServer {
             .hint("use --security starttls or --security tls")),
             ("starttls" | "tls" | "none", _) => Ok(()),
             (other, _) => Err(
-                DeliveryError::new(format!("security {other:?} is not known"))
+                DeliveryError::new(format!("unknown security mode {other:?}"))
                     .hint("use starttls, tls or none"),
             ),
         }
@@ -76,8 +74,11 @@ impl MailServer {
 
     fn sender(&self) -> Result<Mailbox, DeliveryError> {
         self.from.parse().map_err(|_| {
-            DeliveryError::new(format!("the sender {:?} is no e-mail address", self.from))
-                .hint("write it as ml@example.com or \"ML platform <ml@example.com>\"")
+            DeliveryError::new(format!(
+                "the sender {:?} is not a valid e-mail address",
+                self.from
+            ))
+            .hint("write it as ml@example.com or \"ML platform <ml@example.com>\"")
         })
     }
 
@@ -94,7 +95,7 @@ impl MailServer {
             .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()))
             .header(ContentType::TEXT_PLAIN)
             .body(message.plain_text())
-            .map_err(|error| DeliveryError::new(format!("cannot write the e-mail: {error}")))
+            .map_err(|error| DeliveryError::new(format!("failed to build the e-mail: {error}")))
     }
 
     pub(crate) async fn send(&self, to: &str, message: &Message) -> Result<(), DeliveryError> {
@@ -171,12 +172,17 @@ mod tests {
         };
         assert_eq!(server().check(), Ok(()));
         assert!(error_for(|settings| settings.security = "none".into()).contains("clear text"));
-        assert!(error_for(|settings| settings.security = "ssl".into()).contains("not known"));
         assert!(
-            error_for(|settings| settings.host = "smtp.example.com:587".into()).contains("no host")
+            error_for(|settings| settings.security = "ssl".into())
+                .contains("unknown security mode")
         );
         assert!(
-            error_for(|settings| settings.from = "platform".into()).contains("no e-mail address")
+            error_for(|settings| settings.host = "smtp.example.com:587".into())
+                .contains("not a valid host")
+        );
+        assert!(
+            error_for(|settings| settings.from = "platform".into())
+                .contains("not a valid e-mail address")
         );
         assert!(parse_address("ana@example.com, bob@example.com").is_err());
     }

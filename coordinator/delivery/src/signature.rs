@@ -21,7 +21,7 @@ impl SigningKey {
             }
             _ => Err(
                 DeliveryError::new("the signing secret is not 24 to 64 bytes in base64")
-                    .hint("make one with: openssl rand -base64 32"),
+                    .hint("generate one with: openssl rand -base64 32"),
             ),
         }
     }

@@ -30,17 +30,16 @@ static TLS: LazyLock<TlsConnector> = LazyLock::new(|| Arc::new(external_client_c
 /// Reads a URL, which may be relative to the one that has redirected to it.
 fn parse(text: &str, base: Option<&Url>) -> Result<Url, DeliveryError> {
     let invalid = |reason: &dyn Display| {
-        DeliveryError::new(format!("the URL is not valid: {reason}"))
-            .hint("write it as https://HOST/PATH")
+        DeliveryError::new(format!("invalid URL: {reason}")).hint("write it as https://HOST/PATH")
     };
     let url = Url::options().base_url(base).parse(text);
     let url = url.map_err(|error| invalid(&error))?;
     if !matches!(url.scheme(), "https" | "http") {
-        Err(invalid(&"it begins with neither https:// nor http://"))
+        Err(invalid(&"it must start with https:// or http://"))
     } else if !url.username().is_empty() || url.password().is_some() {
         Err(invalid(&"it contains a user or password"))
     } else if url.as_str().len() > MAX_URL_BYTES {
-        Err(invalid(&format!("it has more than {MAX_URL_BYTES} bytes")))
+        Err(invalid(&format!("it is longer than {MAX_URL_BYTES} bytes")))
     } else {
         Ok(url)
     }
@@ -116,10 +115,10 @@ async fn post_once(
         request = request.header(*name, value);
     }
     let request = request.body(Full::new(body));
-    let request = request.map_err(|error| failed(url, "cannot write the request to", &error))?;
+    let request = request.map_err(|error| failed(url, "failed to build the request to", &error))?;
     let stream = connect(url, allowed).await?;
     let response = if url.scheme() == "https" {
-        let tls_error = |error: &dyn Display| failed(url, "no TLS connection to", error);
+        let tls_error = |error: &dyn Display| failed(url, "TLS handshake failed with", error);
         let name = ServerName::try_from(host(url).to_owned()).map_err(|error| tls_error(&error))?;
         let stream = TLS.connect(name, stream).await;
         request_once(stream.map_err(|error| tls_error(&error))?, request).await
@@ -152,7 +151,7 @@ pub async fn post(
                 url = parse(location, Some(&url))?;
             }
             (status, _) => {
-                let message = format!("{} answered {status}", authority(&url));
+                let message = format!("{} returned {status}", authority(&url));
                 return Err(DeliveryError::new(message));
             }
         }
@@ -236,7 +235,10 @@ mod tests {
             let rejection = send(&format!("http://{host}:{port}/"), &[])
                 .await
                 .unwrap_err();
-            assert!(rejection.contains("inner network"), "{host}: {rejection}");
+            assert!(
+                rejection.contains("internal network"),
+                "{host}: {rejection}"
+            );
         }
         assert_eq!(server.requests().len(), 0);
         let by_name = format!("http://localhost:{port}/a?b=1#c");
@@ -256,7 +258,7 @@ mod tests {
         let first = Server::start("127.0.0.1", &[&redirect]).await;
         let rejection = send(&first.url(), &["127.0.0.1/32"]).await.unwrap_err();
         assert!(
-            rejection.ends_with("127.0.0.2 is an address of the inner network"),
+            rejection.ends_with("127.0.0.2 is an internal network address"),
             "{rejection}"
         );
         assert_eq!(target.requests().len(), 0);
@@ -273,8 +275,8 @@ mod tests {
         ];
         let server = Server::start("127.0.0.1", &responses).await;
         for expected in [
-            format!("{} answered 500 Internal Server Error", server.address),
-            format!("{} answered 302 Found", server.address),
+            format!("{} returned 500 Internal Server Error", server.address),
+            format!("{} returned 302 Found", server.address),
             "the URL redirects more than 3 times".to_owned(),
         ] {
             assert_eq!(send(&server.url(), &["127.0.0.1/32"]).await, Err(expected));

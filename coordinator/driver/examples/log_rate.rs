@@ -15,9 +15,9 @@ fn main() {
     let root = std::env::args_os()
         .nth(1)
         .map_or_else(std::env::temp_dir, PathBuf::from);
-    let folder = tempfile::tempdir_in(root).expect("a folder to write to");
+    let folder = tempfile::tempdir_in(root).expect("failed to create a temporary folder");
     let fdatasync = fdatasync_rate(folder.path());
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = tokio::runtime::Runtime::new().expect("failed to start the tokio runtime");
     let mut line = serde_json::json!({ "bench": "log_rate", "fdatasync_per_s": fdatasync as u64 });
     for proposers in [1, 16, 256] {
         let (rate, p50_us, p99_us) = runtime.block_on(measure(
@@ -33,24 +33,25 @@ fn main() {
 
 /// Overwrites 512 bytes and syncs, over and over: what one writer could do at best.
 fn fdatasync_rate(folder: &std::path::Path) -> f64 {
-    let mut file = std::fs::File::create(folder.join("probe")).expect("a file");
+    let mut file =
+        std::fs::File::create(folder.join("probe")).expect("failed to create the probe file");
     file.write_all(&vec![0; 1 << 20])
         .and_then(|()| file.sync_all())
-        .expect("writes");
+        .expect("write failed");
     let (started, mut count) = (Instant::now(), 0u64);
     while started.elapsed() < Duration::from_secs(1) {
         file.seek(SeekFrom::Start(count * 512 % (1 << 20)))
-            .expect("seeks");
+            .expect("seek failed");
         file.write_all(&[1; 512])
             .and_then(|()| file.sync_data())
-            .expect("writes");
+            .expect("write failed");
         count += 1;
     }
     count as f64 / started.elapsed().as_secs_f64()
 }
 
 async fn measure(folder: &std::path::Path, proposers: usize) -> (f64, u64, u64) {
-    let (handle, _thread) = start(DriverConfig::new(folder)).expect("starts");
+    let (handle, _thread) = start(DriverConfig::new(folder)).expect("failed to start the driver");
     let started = Instant::now();
     let mut running = Vec::new();
     for _ in 0..proposers {
@@ -68,7 +69,7 @@ async fn measure(folder: &std::path::Path, proposers: usize) -> (f64, u64, u64) 
                 handle
                     .propose("user:bench", None, command)
                     .await
-                    .expect("acknowledged");
+                    .expect("proposal failed");
                 latencies_us
                     .push(u64::try_from(proposed_at.elapsed().as_micros()).unwrap_or(u64::MAX));
             }
@@ -77,7 +78,7 @@ async fn measure(folder: &std::path::Path, proposers: usize) -> (f64, u64, u64) 
     }
     let mut latencies_us = Vec::new();
     for proposer in running {
-        latencies_us.extend(proposer.await.expect("finishes"));
+        latencies_us.extend(proposer.await.expect("proposer task panicked"));
     }
     let rate = latencies_us.len() as f64 / started.elapsed().as_secs_f64();
     latencies_us.sort_unstable();

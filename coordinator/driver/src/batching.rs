@@ -118,8 +118,11 @@ mod tests {
         assert_eq!(batch.flush_at(false), None);
 
         assert!(batch.add("submit", false, now));
-        assert!(batch.take(true, now).is_empty(), "a round is under way");
-        assert!(!batch.add("cancel", false, now), "nothing is due sooner");
+        assert!(batch.take(true, now).is_empty(), "a batch is in flight");
+        assert!(
+            !batch.add("cancel", false, now),
+            "the due time should not change"
+        );
         assert_eq!(batch.take(false, now), ["submit", "cancel"]);
 
         batch.add("submit", false, now);
@@ -127,13 +130,23 @@ mod tests {
         assert_eq!(batch.take(true, now + MAX_BATCH_WAIT), ["submit"]);
 
         assert!(batch.add("books", true, now));
-        assert!(batch.take(false, now).is_empty(), "nothing else came");
+        assert!(
+            batch.take(false, now).is_empty(),
+            "a deferrable command should wait"
+        );
         assert_eq!(batch.flush_at(false), Some(now + MAX_DEFERRAL));
-        assert!(batch.add("submit", false, now), "it waits for nobody");
+        assert!(
+            batch.add("submit", false, now),
+            "an urgent command should be due immediately"
+        );
         assert_eq!(batch.take(false, now), ["books", "submit"]);
 
         let sooner = (1..=FULL_BATCH_SIZE).filter(|_| batch.add("submit", false, now));
-        assert_eq!(sooner.count(), 2, "the first, and the one that is enough");
+        assert_eq!(
+            sooner.count(),
+            2,
+            "only the first command and a full batch should wake the driver"
+        );
         assert_eq!(batch.take(true, now).len(), FULL_BATCH_SIZE);
     }
 

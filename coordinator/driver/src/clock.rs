@@ -61,14 +61,18 @@ mod tests {
             let monotonic_us = minute * HOUR_US / 60;
             let wall_us = 9 * HOUR_US + monotonic_us;
             let stamp_us = clock.timestamp_at(wall_us, monotonic_us);
-            assert!(stamp_us > last_us, "it stands still");
+            assert!(stamp_us > last_us, "log time must advance");
             if minute == 600 {
                 assert_eq!(stamp_us, 10 * HOUR_US + 10 * HOUR_US / 100 * 99);
             }
             clock.advance_to(stamp_us, monotonic_us);
             last_us = stamp_us;
         }
-        assert_eq!(last_us, 9 * HOUR_US + 11_999 * HOUR_US / 60, "both agree");
+        assert_eq!(
+            last_us,
+            9 * HOUR_US + 11_999 * HOUR_US / 60,
+            "the clocks should have converged"
+        );
     }
 
     #[test]
@@ -79,7 +83,7 @@ mod tests {
         assert_eq!(
             clock.timestamp_at(9_000_000, 5),
             9_000_000,
-            "it was set forward"
+            "a forward step should apply immediately"
         );
     }
 }

@@ -69,7 +69,9 @@ impl DriverConfig {
             monotonic_clock: Arc::new(move || {
                 u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX)
             }),
-            send: Box::new(|messages| assert!(messages.is_empty(), "a lone member has no peers")),
+            send: Box::new(|messages| {
+                assert!(messages.is_empty(), "a single-member cluster has no peers")
+            }),
             on_fatal: Box::new(|reason| {
                 tracing::error!(reason, "the coordinator stops");
                 eprintln!("error: the coordinator stops: {reason}");

@@ -339,7 +339,7 @@ impl Driver {
         }
         let result = self.replica.input(input);
         if let Err(error) = &result {
-            tracing::warn!(%error, "an input was not taken");
+            tracing::warn!(%error, "Raft rejected an input");
         }
         result.is_ok()
     }
@@ -427,10 +427,7 @@ impl Driver {
         let Some(successor) = self.replica.status().successor() else {
             return;
         };
-        tracing::warn!(
-            successor,
-            "no room on this disk: another coordinator is to lead"
-        );
+        tracing::warn!(successor, "disk is nearly full: transferring leadership");
         self.last_transfer_at = Some(now);
         self.step(Input::TransferLeader { to: successor });
     }
@@ -447,7 +444,7 @@ impl Driver {
                 let _ = reply.send(past);
             });
         if let Err(error) = spawned {
-            tracing::warn!(%error, "no thread to look back; who asked may ask again");
+            tracing::warn!(%error, "failed to spawn the thread for a historical read");
         }
     }
 
@@ -491,7 +488,7 @@ impl Driver {
                         tracing::error!(
                             reason,
                             free_bytes,
-                            "the disk is full: proposals are refused until space returns"
+                            "the disk is full: rejecting proposals until space is freed"
                         );
                     }
                     self.low_disk_bytes = Some(free_bytes);
@@ -541,7 +538,7 @@ impl Driver {
             for token in outcome.unknown {
                 self.reject(
                     token,
-                    ProposeError::Unknown("this member lost the lead".to_owned()),
+                    ProposeError::Unknown("this member lost leadership".to_owned()),
                 );
             }
             for (token, index) in outcome.reads {
@@ -578,7 +575,7 @@ impl Driver {
         if !changed {
             return;
         }
-        tracing::info!(?role, term = self.replica.term(), "leadership");
+        tracing::info!(?role, term = self.replica.term(), "Raft role changed");
         // A new leader stamps no earlier than what it has applied.
         let monotonic_us = (self.config.monotonic_clock)();
         let applied_us = self.replica.state().time_us();
@@ -600,12 +597,15 @@ impl Driver {
                 tracing::error!(
                     free_bytes,
                     floor,
-                    "the disk is nearly full: proposals are refused until space returns"
+                    "the disk is nearly full: rejecting proposals until space is freed"
                 );
                 self.low_disk_bytes = Some(free_bytes);
             }
             Some(_) if free_bytes >= floor.saturating_add(floor / 4) => {
-                tracing::info!(free_bytes, "space has returned: proposals are taken again");
+                tracing::info!(
+                    free_bytes,
+                    "disk space recovered: accepting proposals again"
+                );
                 self.low_disk_bytes = None;
             }
             Some(_) => self.low_disk_bytes = Some(free_bytes),
@@ -674,7 +674,7 @@ impl Driver {
                 self.snapshot_index = index;
                 self.log_bytes = 0;
             }
-            Err(error) => tracing::warn!(%error, "no thread for a snapshot; it is tried again"),
+            Err(error) => tracing::warn!(%error, "failed to spawn the snapshot thread; will retry"),
         }
     }
 
@@ -707,7 +707,7 @@ impl Driver {
                 tracing::warn!(
                     index,
                     reason,
-                    "no snapshot for want of space; the log grows on"
+                    "not enough disk space for a snapshot; the log keeps growing"
                 );
                 // Nobody is kept waiting for room.
                 for reply in self.snapshot_waiters.drain(..) {

@@ -25,7 +25,8 @@ pub struct AppliedCommand {
 pub enum ProposeError {
     /// Surely not done: the disk is nearly full.
     #[error(
-        "unavailable: disk full: {free_bytes} bytes free, at least {floor_bytes} needed; free some space, nothing is lost"
+        "unavailable: disk full: {free_bytes} bytes free, at least {floor_bytes} needed; free some space (no \
+         data was lost)"
     )]
     DiskFull {
         /// Free now.
@@ -34,7 +35,7 @@ pub enum ProposeError {
         floor_bytes: u64,
     },
     /// Surely not done: another member leads, or none.
-    #[error("unavailable: this member does not lead")]
+    #[error("unavailable: this member is not the leader")]
     NotLeader {
         /// Who does, if known.
         leader: Option<u64>,
@@ -43,7 +44,7 @@ pub enum ProposeError {
     #[error("{0}")]
     Rejected(String),
     /// Surely not done: a coordinator of an older version could not read the command from the log, and would stop.
-    #[error("this needs feature level {needed}, and the cluster is at a lower one")]
+    #[error("this command needs feature level {needed}, but the cluster is at a lower level")]
     NotSupported {
         /// Feature level that every coordinator needs for it.
         needed: u32,
@@ -52,7 +53,7 @@ pub enum ProposeError {
     #[error("unavailable: {0}")]
     Overloaded(String),
     /// Perhaps done: ask again with the same idempotency key.
-    #[error("unavailable: the outcome is unknown: {0}; ask again with the same idempotency key")]
+    #[error("unavailable: the outcome is unknown: {0}; retry with the same idempotency key")]
     Unknown(String),
 }
 

@@ -15,10 +15,10 @@ const ROW_GROUP_SIZE: usize = 100_000;
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// As CSV.
-    #[error("cannot write CSV: {0}")]
+    #[error("failed to write CSV: {0}")]
     Csv(#[from] csv::Error),
     /// As Parquet.
-    #[error("cannot write Parquet: {0}")]
+    #[error("failed to write Parquet: {0}")]
     Parquet(#[from] ParquetError),
 }
 

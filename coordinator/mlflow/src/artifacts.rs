@@ -42,7 +42,7 @@ fn protect_log(owner: &Owner, path: &str) -> Result<(), ApiError> {
 
 fn file_not_found(path: &str) -> MlflowError {
     let excerpt: String = path.chars().take(200).collect();
-    MlflowError::not_found(format!("there is no file {excerpt:?}"))
+    MlflowError::not_found(format!("file {excerpt:?} not found"))
 }
 
 /// PUT mlflow-artifacts/artifacts/PATH.
@@ -55,7 +55,7 @@ pub async fn write(
     let target = ArtifactPath::parse(&path)?.filter(|target| !target.path.is_empty());
     let target = target.ok_or_else(|| {
         MlflowError::invalid(format!(
-            "{path:?} belongs to no run; allowed are paths below the artifact_uri of a run or a model"
+            "invalid artifact path {path:?}: it must be under the artifact_uri of a run or model"
         ))
     })?;
     let resource = resource(&call, &target.owner).await?;

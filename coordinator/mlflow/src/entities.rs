@@ -75,7 +75,8 @@ pub fn check_key(key: &str) -> Result<(), MlflowError> {
     }
     let excerpt: String = key.chars().take(80).collect();
     Err(MlflowError::invalid(format!(
-        "name {excerpt:?} is not valid; allowed are up to {MAX_NAME_BYTES} bytes of letters, digits, _ - . : and spaces, with single / between parts"
+        "invalid name {excerpt:?}: expected up to {MAX_NAME_BYTES} bytes of letters, digits, _ - . : and \
+         spaces, with a single / between parts"
     )))
 }
 
@@ -88,7 +89,7 @@ pub fn parse_search(
     if order_by.len() > MAX_ORDER_FIELDS {
         let count = order_by.len();
         return Err(MlflowError::invalid(format!(
-            "order_by has {count} fields; allowed are {MAX_ORDER_FIELDS}"
+            "order_by has {count} fields; the maximum is {MAX_ORDER_FIELDS}"
         )));
     }
     let filter =

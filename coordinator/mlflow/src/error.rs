@@ -51,7 +51,7 @@ impl MlflowError {
         Self::new(
             StatusCode::NOT_FOUND,
             "ENDPOINT_NOT_FOUND",
-            "the platform does not have this endpoint of MLflow",
+            "this MLflow endpoint is not supported",
         )
     }
 }

@@ -222,7 +222,8 @@ pub async fn create(Args(call, args): Args<NewExperiment>) -> Result<Json<Value>
         .is_some_and(|location| location.starts_with("mlflow-artifacts:"))
     {
         return Err(MlflowError::invalid(
-            "artifact_location names a folder of the platform, which it chooses itself; leave it out",
+            "artifact_location must not use the mlflow-artifacts scheme; omit it to store artifacts on the \
+             platform",
         ));
     }
     let content = ExperimentData {
@@ -252,7 +253,7 @@ pub async fn create(Args(call, args): Args<NewExperiment>) -> Result<Json<Value>
 fn check_name(name: &str) -> Result<(), MlflowError> {
     if name.trim().is_empty() || name.chars().count() > MAX_NAME_CHARS {
         return Err(MlflowError::invalid(format!(
-            "the name of an experiment has 1 to {MAX_NAME_CHARS} characters"
+            "experiment name must have 1 to {MAX_NAME_CHARS} characters"
         )));
     }
     Ok(())
@@ -263,12 +264,12 @@ fn check_name_unused(found: &[Document], name: &str) -> Result<(), TrackingError
     if name == DEFAULT_NAME || existing.is_some() {
         let is_deleted = existing.is_some_and(|one| one.body.get("deleted_us").is_some());
         let hint = if is_deleted {
-            "; it is deleted, and can be restored"
+            "; it is deleted and can be restored"
         } else {
             ""
         };
         return Err(TrackingError::Exists(format!(
-            "an experiment named {name:?} exists already{hint}"
+            "an experiment named {name:?} already exists{hint}"
         )));
     }
     Ok(())
@@ -297,7 +298,7 @@ pub async fn by_name(Args(call, args): Args<ByName>) -> Result<Json<Value>, Mlfl
     let name = args.experiment_name;
     let mut all = list_all(&call.app, &call.identity).await?.into_iter();
     let found = all.find(|one| one.content.name == name);
-    let unknown = || MlflowError::not_found(format!("no experiment is named {name:?}"));
+    let unknown = || MlflowError::not_found(format!("experiment {name:?} not found"));
     Ok(respond(
         json!({ "experiment": found.ok_or_else(unknown)?.json() }),
     ))
@@ -344,7 +345,7 @@ impl From<ViewType> for Stage {
 pub async fn search(Args(call, search): Args<Search>) -> Result<Json<Value>, MlflowError> {
     if search.page.max_results.is_none() {
         return Err(MlflowError::invalid(format!(
-            "max_results is missing; allowed are 1 to {MAX_PAGE_SIZE}"
+            "max_results is required and must be between 1 and {MAX_PAGE_SIZE}"
         )));
     }
     let (filter, order) = parse_search(search.filter.as_deref(), &search.order_by.0, &GRAMMAR)?;

@@ -306,7 +306,7 @@ pub async fn finalize(Args(call, new): Args<Finalize>) -> Result<Json<Value>, Ml
     if !allowed.contains(&new.status.as_str()) {
         let allowed = allowed.join(", ");
         return Err(MlflowError::invalid(format!(
-            "status {:?} is not known; allowed are {allowed}",
+            "invalid status {:?}: expected one of {allowed}",
             new.status
         )));
     }

@@ -40,8 +40,8 @@ pub async fn batch(Args(call, args): Args<LogBatch>) -> Result<Json<Value>, Mlfl
         || metrics + params + tags > MAX_BATCH_ITEMS
     {
         return Err(MlflowError::invalid(format!(
-            "the call has {metrics} metrics, {params} parameters and {tags} tags; allowed are {MAX_METRICS} metrics, \
-             {MAX_PARAMS_OR_TAGS} parameters and {MAX_PARAMS_OR_TAGS} tags, and {MAX_BATCH_ITEMS} in all"
+            "the batch has {metrics} metrics, {params} parameters and {tags} tags; the limits are \
+             {MAX_METRICS} metrics, {MAX_PARAMS_OR_TAGS} parameters, {MAX_PARAMS_OR_TAGS} tags and {MAX_BATCH_ITEMS} in total"
         )));
     }
     log(&call, &args.run, args.metrics, args.params, args.tags).await
@@ -141,7 +141,7 @@ const HISTORY_TAG: &str = "mlflow.log-model.history";
 pub async fn model(Args(call, args): Args<LogModel>) -> Result<Json<Value>, MlflowError> {
     let run = find_for_logging(&call, args.run.id()?).await?.run;
     let model: Value = serde_json::from_str(&args.model_json)
-        .map_err(|error| MlflowError::invalid(format!("model_json is no JSON: {error}")))?;
+        .map_err(|error| MlflowError::invalid(format!("model_json is not valid JSON: {error}")))?;
     let stored = call.app.tracking.run(&run).await?;
     let stored = stored.and_then(|run| run.summary.tags.get(HISTORY_TAG).cloned());
     let mut models: Vec<Value> = stored

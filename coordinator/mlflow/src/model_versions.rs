@@ -283,9 +283,7 @@ fn parse_stage(text: &str) -> Result<&'static str, MlflowError> {
         .find(|stage| stage.eq_ignore_ascii_case(text))
         .ok_or_else(|| {
             let allowed = STAGES.join(", ");
-            MlflowError::invalid(format!(
-                "stage {text:?} is not known; allowed are {allowed}"
-            ))
+            MlflowError::invalid(format!("invalid stage {text:?}: expected one of {allowed}"))
         })
 }
 

@@ -115,7 +115,7 @@ fn check_name(name: &str) -> Result<(), MlflowError> {
     let is_bad = |letter: char| letter == '/' || letter == ':' || letter.is_control();
     if name.trim().is_empty() || name.len() > 250 || name.contains(is_bad) {
         return Err(MlflowError::invalid(format!(
-            "model name {name:?} is not valid; allowed are 1 to 250 characters without / and :"
+            "invalid model name {name:?}: expected 1 to 250 characters without / or :"
         )));
     }
     Ok(())
@@ -301,12 +301,12 @@ pub async fn set_alias(Args(call, args): Args<Alias>) -> Result<Json<Value>, Mlf
     };
     if alias.is_empty() || alias.len() > MAX_ALIAS_BYTES || !alias.chars().all(is_plain) {
         return Err(MlflowError::invalid(format!(
-            "alias {alias:?} is not valid; allowed are 1 to {MAX_ALIAS_BYTES} letters, digits, _ and -"
+            "invalid alias {alias:?}: expected 1 to {MAX_ALIAS_BYTES} letters, digits, _ or -"
         )));
     }
     if alias == "latest" || is_number(&alias) {
         return Err(MlflowError::invalid(format!(
-            "alias {alias:?} has a meaning of its own; allowed is any but latest and v1, v2, …"
+            "alias {alias:?} is reserved; use a name other than latest, v1, v2, …"
         )));
     }
     let number = args

@@ -26,9 +26,8 @@ impl<T: DeserializeOwned> FromRequest<App> for Args<T> {
     async fn from_request(request: Request, app: &App) -> Result<Self, MlflowError> {
         let (call, fields) = read(request, app).await?;
         let args = T::deserialize(Value::Object(fields));
-        let args = args.map_err(|error| {
-            MlflowError::invalid(format!("the request cannot be read: {error}"))
-        })?;
+        let args =
+            args.map_err(|error| MlflowError::invalid(format!("invalid request: {error}")))?;
         Ok(Self(call, args))
     }
 }
@@ -47,7 +46,7 @@ async fn read(request: Request, app: &App) -> Result<(Call, Map<String, Value>),
     let body = body.map_err(|error| MlflowError::invalid(error.to_string()))?;
     if !body.is_empty() {
         let body: Map<String, Value> = serde_json::from_slice(&body).map_err(|error| {
-            MlflowError::invalid(format!("the body is no JSON object: {error}"))
+            MlflowError::invalid(format!("the request body is not a JSON object: {error}"))
         })?;
         fields.extend(body);
     }
@@ -65,7 +64,7 @@ fn check_size(value: &Value, depth: usize) -> Result<(), String> {
     match value {
         _ if depth > MAX_DEPTH => Err(format!("is nested more than {MAX_DEPTH} levels deep")),
         Value::Array(items) if items.len() > MAX_LIST_ITEMS => Err(format!(
-            "has a list of {} items; allowed are {MAX_LIST_ITEMS}",
+            "has a list of {} items; the maximum is {MAX_LIST_ITEMS}",
             items.len()
         )),
         Value::Array(items) => items.iter().try_for_each(check),
@@ -104,7 +103,7 @@ impl<'de> Deserialize<'de> for Int64 {
             }),
         };
         let number = number.map(Self);
-        number.ok_or_else(|| D::Error::custom(format!("{value} is not a whole number of 64 bits")))
+        number.ok_or_else(|| D::Error::custom(format!("{value} is not a 64-bit integer")))
     }
 }
 
@@ -198,7 +197,7 @@ impl Page {
                 .ok()
                 .filter(|given| (1..=max).contains(given))
                 .ok_or_else(|| {
-                    MlflowError::invalid(format!("max_results is {given}; allowed are 1 to {max}"))
+                    MlflowError::invalid(format!("max_results is {given}; expected 1 to {max}"))
                 }),
         }
     }
@@ -209,7 +208,7 @@ impl Page {
             None | Some("") => Ok(0),
             Some(token) => token
                 .parse()
-                .map_err(|_| MlflowError::invalid(format!("page_token {token:?} is of no page"))),
+                .map_err(|_| MlflowError::invalid(format!("invalid page_token {token:?}"))),
         }
     }
 

@@ -304,7 +304,7 @@ pub async fn create(Args(call, args): Args<CreateRun>) -> Result<Response, Mlflo
     let name = match (name, tagged) {
         (Some(name), Some(tagged)) if name != tagged => {
             return Err(MlflowError::invalid(format!(
-                "run_name is {name:?}, and the tag {RUN_NAME} is {tagged:?}; give one of them, or the same twice"
+                "run_name {name:?} conflicts with tag {RUN_NAME} {tagged:?}; set only one, or use the same value"
             )));
         }
         (Some(name), _) | (None, Some(name)) => name,
@@ -462,7 +462,7 @@ pub async fn update(Args(call, args): Args<Update>) -> Result<Json<Value>, Mlflo
         Some("KILLED") => Some("killed"),
         Some(other) => {
             return Err(MlflowError::invalid(format!(
-                "status {other:?} is not known; allowed are RUNNING, SCHEDULED, FINISHED, FAILED and KILLED"
+                "invalid status {other:?}: expected RUNNING, SCHEDULED, FINISHED, FAILED or KILLED"
             )));
         }
     };

@@ -218,7 +218,7 @@ pub async fn start(Args(call, args): Args<StartTrace>) -> Result<Json<Value>, Ml
     let id = trace.info.trace_id.clone();
     if !is_trace_id(&id) {
         return Err(MlflowError::invalid(format!(
-            "trace_id {id:?} is not valid; allowed are 1 to 100 letters, digits and -, not starting with m-"
+            "invalid trace_id {id:?}: expected 1 to 100 letters, digits or -, not starting with m-"
         )));
     }
     let existing = find(&call, &id).await.ok();
@@ -238,7 +238,7 @@ pub async fn start(Args(call, args): Args<StartTrace>) -> Result<Json<Value>, Ml
         {
             if existing.scope != stored.scope || existing.owner != owner {
                 return Err(TrackingError::Exists(format!(
-                    "trace {document} exists already, of another experiment or user"
+                    "trace {document} already exists and belongs to another experiment or user"
                 )));
             }
             stored.inherit(existing);
@@ -336,7 +336,7 @@ pub async fn delete(Args(call, args): Args<DeleteTraces>) -> Result<Json<Value>,
     let until = args.max_timestamp_millis.map(|time| ms(time.us) as f64);
     if until.is_none() && args.request_ids.0.is_empty() {
         return Err(MlflowError::invalid(
-            "either request_ids or max_timestamp_millis is needed",
+            "either request_ids or max_timestamp_millis is required",
         ));
     }
     let limit = args

@@ -35,7 +35,7 @@ pub enum CodecError {
         known: u8,
     },
     /// The body does not decode.
-    #[error("cannot decode {what}: {source}")]
+    #[error("failed to decode {what}: {source}")]
     Decode {
         /// `log entry` or `snapshot`.
         what: &'static str,
@@ -43,7 +43,7 @@ pub enum CodecError {
         source: rmp_serde::decode::Error,
     },
     /// The body does not encode.
-    #[error("cannot encode {what}: {source}")]
+    #[error("failed to encode {what}: {source}")]
     Encode {
         /// `log entry` or `snapshot`.
         what: &'static str,
@@ -99,7 +99,7 @@ pub fn write_snapshot(
     let length = u32::try_from(metadata.len()).unwrap_or(u32::MAX);
     if length > MAX_METADATA_BYTES {
         return Err(CodecError::Metadata(format!(
-            "{length} bytes, at most {MAX_METADATA_BYTES}"
+            "size of {length} bytes exceeds the limit of {MAX_METADATA_BYTES}"
         )));
     }
     writer.write_all(&[SNAPSHOT_VERSION])?;
@@ -130,7 +130,7 @@ pub fn read_snapshot(mut reader: impl Read) -> Result<(SnapshotMetadata, State),
     let length = u32::from_le_bytes(length);
     if length > MAX_METADATA_BYTES {
         return Err(CodecError::Metadata(format!(
-            "{length} bytes announced, at most {MAX_METADATA_BYTES}"
+            "declared size of {length} bytes exceeds the limit of {MAX_METADATA_BYTES}"
         )));
     }
     let mut metadata = vec![0; length as usize];

@@ -48,7 +48,7 @@ impl MemoryLog {
         {
             self.entries.pop_back();
         }
-        assert_eq!(self.last() + 1, first.index, "the log has no gap");
+        assert_eq!(self.last() + 1, first.index, "log must be contiguous");
         self.entries.extend(entries.iter().cloned());
     }
 

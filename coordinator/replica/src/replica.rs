@@ -141,25 +141,25 @@ pub enum Input {
 #[derive(Debug, thiserror::Error)]
 pub enum InputError {
     /// Another member leads, or none.
-    #[error("this member does not lead")]
+    #[error("this member is not the leader")]
     NotLeader {
         /// Who does, if known.
         leader: Option<u64>,
     },
     /// Nothing of this leader's term is agreed on yet, so it cannot know how far its predecessors were.
-    #[error("the leader was elected just now; try again shortly")]
+    #[error("the leader was just elected; try again shortly")]
     JustElected,
     /// One change of the group at a time.
-    #[error("another change of the group is under way; try again shortly")]
+    #[error("another membership change is in progress; try again shortly")]
     ChangeInProgress,
     /// Too many bytes await agreement.
-    #[error("more than {limit} bytes of commands await agreement; try again shortly")]
+    #[error("more than {limit} bytes of commands are waiting to be committed; try again shortly")]
     Overloaded {
         /// The ceiling.
         limit: u64,
     },
     /// One entry is too large.
-    #[error("the command takes {bytes} bytes, at most {limit} fit into the log")]
+    #[error("command of {bytes} bytes exceeds the log entry limit of {limit} bytes")]
     TooLarge {
         /// Its size.
         bytes: usize,
@@ -170,16 +170,16 @@ pub enum InputError {
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// A peer's message that raft must not see.
-    #[error("refused a peer's message: {0}")]
+    #[error("invalid peer message: {0}")]
     BadMessage(String),
     /// This member holds more than the snapshot. The leader is told so.
-    #[error("the snapshot of index {index} is older than what is here")]
+    #[error("snapshot at index {index} is older than the local state")]
     StaleSnapshot {
         /// Its index.
         index: u64,
     },
     /// Raft's own refusal.
-    #[error("raft refused: {0}")]
+    #[error("raft error: {0}")]
     Raft(String),
 }
 
@@ -194,7 +194,7 @@ pub struct FatalError {
 }
 
 /// What the shell owes, in this order: make durable, send, call [`Replica::persisted`].
-#[must_use = "effects must be made durable and handed back"]
+#[must_use = "effects must be persisted and passed to `Replica::persisted`"]
 #[derive(Debug)]
 pub struct Effects {
     /// To be kept; never to go back.
@@ -293,7 +293,7 @@ impl Replica {
         for (expected, entry) in (snapshot.index + 1..).zip(&entries) {
             if entry.index != expected {
                 return Err(format!(
-                    "the log has entry {} where entry {expected} was due",
+                    "found log entry {} but expected entry {expected}",
                     entry.index
                 ));
             }
@@ -369,7 +369,7 @@ impl Replica {
                 // A proposal forwarded by a peer would lose its token and its stamp.
                 let reason = match message.get_msg_type() {
                     MessageType::MsgPropose => "proposals are not forwarded between members",
-                    MessageType::MsgSnapshot => "a snapshot comes with its state",
+                    MessageType::MsgSnapshot => "snapshot message has no decoded state",
                     _ => return self.step(*message),
                 };
                 Err(InputError::BadMessage(reason.to_owned()))
@@ -378,7 +378,7 @@ impl Replica {
                 let index = message.get_snapshot().get_metadata().index;
                 if state.index() > index {
                     return Err(InputError::BadMessage(format!(
-                        "a snapshot of index {index} with a state of index {}",
+                        "snapshot at index {index} contains a state at index {}",
                         state.index()
                     )));
                 }
@@ -548,7 +548,7 @@ impl Replica {
             let metadata = snapshot.get_metadata();
             let state = effects.restored.ok_or_else(|| FatalError {
                 index: metadata.index,
-                source: CodecError::Metadata("a snapshot without its state".to_owned()),
+                source: CodecError::Metadata("snapshot has no decoded state".to_owned()),
             })?;
             *self.state.write().unwrap_or_else(PoisonError::into_inner) = *state;
             self.conf_state = self.raw.store().conf_state().clone();

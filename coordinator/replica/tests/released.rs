@@ -1,8 +1,8 @@
-//! What released versions have written: this one reads every byte of it, and comes from the same log to
-//! the same state, as members of two versions must during an upgrade.
+//! Compatibility tests: this version must decode the log and snapshot of every release, and replay the log to
+//! the same state, because versions are mixed during a rolling upgrade.
 //!
-//! `released/VERSION.log` holds a history in which each command occurs, `released/VERSION.snapshot` the
-//! state that it made. Whoever makes a release writes them once, and nobody changes them afterwards:
+//! `released/VERSION.log` contains every command type, and `released/VERSION.snapshot` the
+//! resulting state. Generate them once per release and never change them:
 //!
 //! ```text
 //! PLATFORM_WRITE_RELEASE=1 cargo test --package coordinator-replica --test released
@@ -86,7 +86,7 @@ fn settings(world: &mut World) {
     world.set_policy(|_| {});
     let token = Token {
         id: "t1".to_owned(),
-        user: UserName::new("ana").expect("a good name"),
+        user: UserName::new("ana").expect("valid user name"),
         tenant: tenant_name("nlp"),
         role: Role::Member,
         created_us: world.now_us,
@@ -239,14 +239,14 @@ fn read_log(bytes: &[u8]) -> Vec<Entry> {
     let mut rest = bytes;
     while let Some((length, tail)) = rest.split_first_chunk() {
         let (entry, tail) = tail.split_at(u32::from_le_bytes(*length) as usize);
-        entries.push(decode_entry(entry).expect("an entry of a release"));
+        entries.push(decode_entry(entry).expect("decode released entry"));
         rest = tail;
     }
     entries
 }
 
 fn write_release(log: &Path) {
-    assert!(!log.exists(), "{} is released", log.display());
+    assert!(!log.exists(), "{} already exists", log.display());
     let entries = history();
     let mut bytes = Vec::new();
     for entry in &entries {
@@ -277,7 +277,7 @@ fn released_logs_replay_to_released_snapshots() {
         let release = log.display();
         let entries = read_log(&fs::read(&log).unwrap());
         let actions: BTreeSet<&str> = entries.iter().map(|entry| entry.command.action()).collect();
-        assert!(actions.len() >= COMMANDS, "{release} knows {actions:?}");
+        assert!(actions.len() >= COMMANDS, "{release} only has {actions:?}");
         let snapshot = fs::read(log.with_extension("snapshot")).unwrap();
         let (metadata, state) = read_snapshot(snapshot.as_slice()).unwrap();
         assert_eq!(metadata.index, entries.len() as u64, "{release}");

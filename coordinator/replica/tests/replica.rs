@@ -48,7 +48,7 @@ fn start_replica(id: u64, snapshot: SnapshotMetadata) -> Replica {
         restored,
         &slog::Logger::root(slog::Discard, slog::o!()),
     )
-    .expect("starts")
+    .expect("create replica")
 }
 
 /// Runs a replica until it owes nothing; answers its messages and outcomes.
@@ -58,7 +58,7 @@ fn pump(replica: &mut Replica) -> (Vec<Message>, Vec<Outcome>) {
         messages.append(&mut effects.early_messages);
         messages.append(&mut effects.messages);
         offer_snapshot_if_needed(replica, &effects);
-        outcomes.push(replica.persisted(effects).expect("applies"));
+        outcomes.push(replica.persisted(effects).expect("apply entries"));
     }
     (messages, outcomes)
 }
@@ -68,7 +68,7 @@ fn offer_snapshot_if_needed(replica: &mut Replica, effects: &Effects) {
         return;
     }
     let metadata = replica.snapshot_metadata();
-    let bytes = encode_snapshot(&metadata, &replica.state()).expect("encodes");
+    let bytes = encode_snapshot(&metadata, &replica.state()).expect("encode");
     let mut snapshot = Snapshot::default();
     snapshot.set_metadata(metadata);
     snapshot.data = bytes.into();
@@ -79,7 +79,7 @@ fn offer_snapshot_if_needed(replica: &mut Replica, effects: &Effects) {
 fn deliver(replica: &mut Replica, message: Message) {
     let message = Box::new(message);
     let input = if message.get_msg_type() == MessageType::MsgSnapshot {
-        let (_, state) = read_snapshot(message.get_snapshot().get_data()).expect("decodes");
+        let (_, state) = read_snapshot(message.get_snapshot().get_data()).expect("decode");
         Input::Snapshot {
             message,
             state: Box::new(state),
@@ -114,7 +114,7 @@ fn tick(replicas: &mut [Replica], times: usize, up: impl Fn(u64) -> bool + Copy)
     for _ in 0..times {
         for (id, replica) in (1..).zip(replicas.iter_mut()) {
             if up(id) {
-                replica.input(Input::Tick).expect("ticks");
+                replica.input(Input::Tick).expect("tick");
             }
         }
         settle(replicas, up);
@@ -125,7 +125,7 @@ fn tick(replicas: &mut [Replica], times: usize, up: impl Fn(u64) -> bool + Copy)
 fn sole_voter_elects_itself_and_applies_proposals_in_order() {
     let mut replica = bootstrap(1, &[1]);
     assert!(replica.is_sole_voter());
-    replica.input(Input::Campaign).expect("campaigns");
+    replica.input(Input::Campaign).expect("start election");
     pump(&mut replica);
     assert_eq!(replica.role(), Role::Leader);
 
@@ -135,16 +135,16 @@ fn sole_voter_elects_itself_and_applies_proposals_in_order() {
                 token: number,
                 entry: Box::new(entry(number)),
             })
-            .expect("leads");
+            .expect("propose on leader");
     }
-    let effects = replica.effects().expect("owes a write");
+    let effects = replica.effects().expect("pending effects");
     assert_eq!(effects.entries.len(), 100, "many proposals share one write");
     assert!(effects.must_sync);
     assert!(
         replica.state().tenants().len() < 100,
         "nothing is applied before it is durable"
     );
-    let outcome = replica.persisted(effects).expect("applies");
+    let outcome = replica.persisted(effects).expect("apply entries");
     assert!(
         outcome.applied.is_empty(),
         "the commit index moves after the write"
@@ -175,7 +175,7 @@ fn lagging_member_catches_up_from_snapshot() {
                 token: number,
                 entry: Box::new(entry(number)),
             })
-            .expect("leads");
+            .expect("propose on leader");
         settle(&mut replicas, two_up);
     }
     let applied = replicas[0].applied_index();
@@ -199,7 +199,7 @@ fn member_can_campaign_right_after_installing_snapshot() {
             token: number,
             entry,
         });
-        proposed.expect("leads");
+        proposed.expect("propose on leader");
         settle(&mut replicas, |id| id != 3);
     }
     let applied = replicas[0].applied_index();
@@ -222,7 +222,7 @@ fn partitioned_leader_reports_unknown_and_drops_uncommitted_proposal() {
             token: 7,
             entry: Box::new(entry(7)),
         })
-        .expect("leads");
+        .expect("propose on leader");
     let mut unknown = Vec::new();
     // Its peers are deaf: check_quorum makes it step down.
     for _ in 0..40 {
@@ -254,7 +254,7 @@ fn partitioned_leader_reports_unknown_and_drops_uncommitted_proposal() {
             token: 9,
             entry: Box::new(entry(9)),
         })
-        .expect("leads");
+        .expect("propose on leader");
     tick(&mut replicas, 40, |_| true);
     for replica in &replicas {
         let state = replica.state();
@@ -275,19 +275,19 @@ fn change(replicas: &mut [Replica], change: MembershipChange) {
     let token = 99;
     replicas[0]
         .input(Input::ChangeMembership { token, change })
-        .expect("one at a time");
+        .expect("change membership");
     tick(replicas, 5, |_| true);
 }
 
 #[test]
 fn member_can_be_added_promoted_and_removed() {
     let mut replicas = vec![bootstrap(1, &[1]), start_replica(2, joining_metadata())];
-    replicas[0].input(Input::Campaign).expect("campaigns");
+    replicas[0].input(Input::Campaign).expect("start election");
     settle(&mut replicas, |_| true);
-    propose(&mut replicas[0], 1).expect("leads");
+    propose(&mut replicas[0], 1).expect("propose on leader");
     settle(&mut replicas, |_| true);
     change(&mut replicas, MembershipChange::Add(2));
-    propose(&mut replicas[0], 2).expect("leads");
+    propose(&mut replicas[0], 2).expect("propose on leader");
     // What is agreed on is told with the next heartbeat.
     tick(&mut replicas, 2, |_| true);
     assert_eq!(replicas[1].state().digest(), replicas[0].state().digest());
@@ -301,16 +301,16 @@ fn member_can_be_added_promoted_and_removed() {
     assert!(!replicas[0].is_sole_voter());
     replicas[0]
         .input(Input::TransferLeader { to: 2 })
-        .expect("leads");
+        .expect("transfer leadership");
     settle(&mut replicas, |_| true);
     assert_eq!(replicas[1].role(), Role::Leader);
     replicas[1]
         .input(Input::TransferLeader { to: 1 })
-        .expect("leads");
+        .expect("transfer leadership");
     settle(&mut replicas, |_| true);
     change(&mut replicas, MembershipChange::Remove(2));
     assert!(replicas[0].is_sole_voter());
-    propose(&mut replicas[0], 3).expect("leads alone");
+    propose(&mut replicas[0], 3).expect("propose as sole voter");
 }
 
 #[test]
@@ -356,10 +356,14 @@ fn leader_exit_triggers_immediate_election() {
     assert_eq!(replicas[0].role(), Role::Leader);
     let term = replicas[0].term();
     // One that does not lead is no reason for an election.
-    replicas[1].input(Input::PeerDown(3)).expect("takes it");
+    replicas[1]
+        .input(Input::PeerDown(3))
+        .expect("report peer down");
     settle(&mut replicas, |_| true);
     assert_eq!(replicas[1].term(), term);
-    replicas[1].input(Input::PeerDown(1)).expect("takes it");
+    replicas[1]
+        .input(Input::PeerDown(1))
+        .expect("report peer down");
     settle(&mut replicas, |id| id != 1);
     assert_eq!(replicas[1].role(), Role::Leader);
 }
@@ -369,12 +373,20 @@ fn up_to_date_member_campaigns_after_rejecting_stale_candidate() {
     let mut replicas: Vec<_> = (1..=3).map(|id| bootstrap(id, &[1, 2, 3])).collect();
     tick(&mut replicas, 15, |_| true);
     // The last word of the leader reaches the third alone.
-    propose(&mut replicas[0], 1).expect("leads");
+    propose(&mut replicas[0], 1).expect("propose on leader");
     settle(&mut replicas, |id| id != 2);
-    replicas[1].input(Input::PeerDown(1)).expect("takes it");
+    replicas[1]
+        .input(Input::PeerDown(1))
+        .expect("report peer down");
     settle(&mut replicas, |id| id != 1);
-    assert_ne!(replicas[1].role(), Role::Leader, "it lacks an entry");
-    replicas[2].input(Input::PeerDown(1)).expect("takes it");
+    assert_ne!(
+        replicas[1].role(),
+        Role::Leader,
+        "a stale member must not win"
+    );
+    replicas[2]
+        .input(Input::PeerDown(1))
+        .expect("report peer down");
     settle(&mut replicas, |id| id != 1);
     assert_eq!(replicas[2].role(), Role::Leader);
 }
@@ -382,17 +394,17 @@ fn up_to_date_member_campaigns_after_rejecting_stale_candidate() {
 #[test]
 fn joining_member_does_not_elect_itself() {
     let mut learner = start_replica(2, joining_metadata());
-    learner.input(Input::PeerDown(1)).expect("takes it");
+    learner.input(Input::PeerDown(1)).expect("report peer down");
     assert_ne!(learner.role(), Role::Leader);
 }
 
 #[test]
 fn rejects_concurrent_membership_change() {
     let mut replicas = vec![bootstrap(1, &[1]), start_replica(2, joining_metadata())];
-    replicas[0].input(Input::Campaign).expect("campaigns");
+    replicas[0].input(Input::Campaign).expect("start election");
     settle(&mut replicas, |_| true);
     let mut request = |token, change| replicas[0].input(Input::ChangeMembership { token, change });
-    request(1, MembershipChange::Add(2)).expect("the first");
+    request(1, MembershipChange::Add(2)).expect("first change");
     let second = request(2, MembershipChange::Add(3));
     assert!(matches!(second, Err(InputError::ChangeInProgress)));
 }
@@ -433,27 +445,29 @@ const GOLDEN_ENTRY: &str = "0184a87374616d705f757301a56163746f72a8757365723a616e
 
 #[test]
 fn entry_encoding_matches_version_1_golden_bytes() {
-    let bytes = encode_entry(&entry(1)).expect("encodes");
+    let bytes = encode_entry(&entry(1)).expect("encode");
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, GOLDEN_ENTRY);
-    assert_eq!(decode_entry(&bytes).expect("decodes"), entry(1));
+    assert_eq!(decode_entry(&bytes).expect("decode"), entry(1));
 }
 
 #[test]
 fn rejects_unknown_format_versions() {
-    let mut bytes = encode_entry(&entry(1)).expect("encodes");
+    let mut bytes = encode_entry(&entry(1)).expect("encode");
     bytes[0] = 9;
-    let error = decode_entry(&bytes).expect_err("refused").to_string();
+    let error = decode_entry(&bytes).expect_err("bad version").to_string();
     assert!(error.contains("unknown log entry version 9"), "{error}");
     assert!(decode_entry(&[]).is_err());
-    let mut bytes = encode_snapshot(&bootstrap_metadata(&[1]), &State::default()).expect("encodes");
+    let mut bytes = encode_snapshot(&bootstrap_metadata(&[1]), &State::default()).expect("encode");
     assert_eq!(
         &bytes[..5],
         [1, 8, 0, 0, 0],
         "version, then the length of the metadata"
     );
     bytes[0] = 9;
-    let error = read_snapshot(&bytes[..]).expect_err("refused").to_string();
+    let error = read_snapshot(&bytes[..])
+        .expect_err("bad version")
+        .to_string();
     assert!(error.contains("unknown snapshot version 9"), "{error}");
 }
 
@@ -468,11 +482,11 @@ proptest! {
         for (position, number) in numbers.iter().enumerate() {
             let index = position as u64 + 2;
             if position == cut {
-                let bytes = encode_snapshot(&bootstrap_metadata(&[1]), &resumed).expect("encodes");
-                resumed = read_snapshot(&bytes[..]).expect("decodes").1;
+                let bytes = encode_snapshot(&bootstrap_metadata(&[1]), &resumed).expect("encode");
+                resumed = read_snapshot(&bytes[..]).expect("decode").1;
             }
             let entry = entry(*number);
-            let decoded = decode_entry(&encode_entry(&entry).expect("encodes")).expect("decodes");
+            let decoded = decode_entry(&encode_entry(&entry).expect("encode")).expect("decode");
             prop_assert_eq!(whole.apply(index, &entry), resumed.apply(index, &decoded));
         }
         prop_assert_eq!(whole.digest(), resumed.digest());

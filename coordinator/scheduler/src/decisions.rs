@@ -22,7 +22,7 @@ const MAX_QUEUE_HEADS: usize = 16;
 pub fn digest(plan: &Plan) -> String {
     let mut hasher = blake3::Hasher::new();
     rmp_serde::encode::write_named(&mut hasher, &(&plan.placements, &plan.preemptions))
-        .expect("a plan of names and numbers always encodes");
+        .expect("plan should be serializable");
     hasher.finalize().to_hex().to_string()
 }
 
@@ -217,12 +217,12 @@ pub fn replay_decision(
                 _ if is_placed => Err(describe_outcome(&plan, decision.run)),
                 Some(replayed) if replayed == decision.verdict => Ok(()),
                 Some(Verdict::Waits { tier, summary, .. }) => Err(format!("{tier}: {summary}")),
-                _ => Err("it does not wait".to_owned()),
+                _ => Err("the run is not waiting".to_owned()),
             }
         }
         Verdict::Refused { message, .. } => {
             let Some(next) = next else {
-                return Err("its submit is not in the log".to_owned());
+                return Err("submission not found in the log".to_owned());
             };
             let mut state = state.clone();
             match state.apply(decision.index + 1, next).into_iter().next() {
@@ -230,7 +230,7 @@ pub fn replay_decision(
                     Ok(())
                 }
                 Some(Event::Rejected { refusal: rejection }) => Err(rejection.message),
-                _ => Err("it is admitted".to_owned()),
+                _ => Err("the submission is accepted".to_owned()),
             }
         }
     }
@@ -252,7 +252,7 @@ fn describe_outcome(plan: &Plan, run: Option<RunId>) -> String {
     }
     let stops = |preemption: &&Preemption| Some(preemption.run) == run;
     match plan.preemptions.iter().find(stops) {
-        Some(preemption) => format!("stopped for {}", preemption.claimant),
-        None => "nothing is decided about it".to_owned(),
+        Some(preemption) => format!("preempted by {}", preemption.claimant),
+        None => "no decision for this run".to_owned(),
     }
 }

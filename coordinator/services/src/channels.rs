@@ -26,7 +26,7 @@ pub fn encrypt_destination(
     cipher: &SecretCipher,
     destination: &Destination,
 ) -> Result<Vec<u8>, RandomError> {
-    let text = serde_json::to_string(destination).expect("a destination is made of text");
+    let text = serde_json::to_string(destination).expect("a destination always serializes");
     encrypt(cipher, CHANNEL_LABEL, &text)
 }
 

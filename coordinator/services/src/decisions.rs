@@ -15,6 +15,6 @@ pub async fn record_decisions(driver: &DriverHandle, decisions: Vec<Decision>) {
     }
     let command = Command::KeepDecisions(commands::KeepDecisions { decisions });
     if let Err(error) = driver.propose_background(LEADER, command).await {
-        tracing::warn!(%error, "decisions could not be kept");
+        tracing::warn!(%error, "failed to record scheduling decisions");
     }
 }

@@ -51,7 +51,7 @@ fn from_table(zone: &Zone) -> TimeZone {
     if zone.is_utc() {
         return TimeZone::UTC;
     }
-    TimeZone::tzif(&zone.name, &tzif(zone)).expect("offsets from a time zone are a time zone")
+    TimeZone::tzif(&zone.name, &tzif(zone)).expect("offset table encodes to valid TZif")
 }
 
 /// The table in the format of RFC 8536, version 2, which is how jiff accepts one.

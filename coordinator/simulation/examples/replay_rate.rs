@@ -49,7 +49,7 @@ fn main() {
 fn initial_state() -> State {
     let mut sim = DryRun::new(State::default(), 0);
     for node in 0..NODES {
-        let name = NodeName::new(&format!("node-{node:03}")).expect("a good name");
+        let name = NodeName::new(&format!("node-{node:03}")).expect("valid name");
         let devices = (0..8).map(|index| DeviceDescription {
             id: DeviceId(format!("{name}-{index}").into()),
             index,
@@ -76,7 +76,7 @@ fn initial_state() -> State {
         }));
     }
     for name in TENANTS {
-        let tenant = TenantName::new(name).expect("a good name");
+        let tenant = TenantName::new(name).expect("valid name");
         sim.apply(Command::CreateTenant(commands::CreateTenant {
             tenant: tenant.clone(),
             parent: None,
@@ -135,7 +135,7 @@ fn history() -> History {
 }
 
 fn past_run(id: u64, tenant: &str, gpus: u32, arrival_us: u64, duration_us: u64) -> PastRun {
-    let tenant = TenantName::new(tenant).expect("a good name");
+    let tenant = TenantName::new(tenant).expect("valid name");
     PastRun {
         id: RunId(id),
         spec: WorkloadSpec {
@@ -146,7 +146,7 @@ fn past_run(id: u64, tenant: &str, gpus: u32, arrival_us: u64, duration_us: u64)
             tenant: Some(tenant.clone()),
             ..WorkloadSpec::plain()
         },
-        user: UserName::new("ana").expect("a good name"),
+        user: UserName::new("ana").expect("valid name"),
         tenant,
         submitted_us: arrival_us,
         array: None,

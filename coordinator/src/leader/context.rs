@@ -53,7 +53,7 @@ fn warn_on_error(
     result: Result<AppliedCommand, ProposeError>,
 ) -> Option<AppliedCommand> {
     result
-        .inspect_err(|error| tracing::warn!(%error, action, "the leader's proposal failed"))
+        .inspect_err(|error| tracing::warn!(%error, action, "leader proposal failed"))
         .ok()
 }
 

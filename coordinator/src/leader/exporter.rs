@@ -42,7 +42,7 @@ pub async fn run(leader: &Leader) {
                 tokio::time::sleep(BATCH_DELAY).await;
             }
             Err(error) => {
-                tracing::warn!(%error, waiting, "the tracking store does not take the outbox; records wait");
+                tracing::warn!(%error, waiting, "failed to export the outbox to the tracking store; will retry");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }

@@ -38,7 +38,7 @@ pub(super) async fn run(leader: &Leader) {
             now_us,
         ) {
             tracing::warn!(
-                "the clock was set forward: nodes are asked how long they have held their runs"
+                "wall clock jumped forward; reconnecting agents to resync run durations"
             );
             let nodes: Vec<NodeName> = leader.read(|state| state.nodes().keys().cloned().collect());
             nodes
@@ -71,7 +71,10 @@ pub(super) async fn run(leader: &Leader) {
             if let Some(node) = &lost {
                 record_unsent(leader, node, silent_since_us).await;
             }
-            tracing::warn!(command = command.action(), "a deadline has passed");
+            tracing::warn!(
+                command = command.action(),
+                "lease or drain deadline expired"
+            );
             leader.propose(command).await;
             if let Some(node) = &lost {
                 leader.sessions.clear_pending_loss(node);
@@ -214,7 +217,7 @@ mod tests {
     fn distinguishes_clock_jump_from_drift() {
         const HOUR_US: u64 = 3_600_000_000;
         assert!(!clock_jumped(POLL_INTERVAL, HOUR_US, HOUR_US + 700_000));
-        assert!(!clock_jumped(POLL_INTERVAL, HOUR_US, 0), "nor back");
+        assert!(!clock_jumped(POLL_INTERVAL, HOUR_US, 0), "backward step");
         assert!(clock_jumped(POLL_INTERVAL, HOUR_US, 2 * HOUR_US));
         assert!(!clock_jumped(
             Duration::from_secs(3_600),
@@ -226,7 +229,7 @@ mod tests {
     #[test]
     fn pending_loss_rejects_hello_and_late_heartbeat_prevents_loss() {
         let sessions = AgentSessions::new(RunTokens::new("a key"));
-        let node = NodeName::new("node-1").expect("a good name");
+        let node = NodeName::new("node-1").expect("valid name");
         let since = Instant::now();
         assert!(sessions.accept_hello(&node));
         assert!(!sessions.disconnect_if_expired(&node, |last_seen| {

@@ -35,14 +35,14 @@ pub(super) async fn run(leader: &Leader) {
             Some(MembershipStep::Change(change)) => {
                 match leader.driver.change_membership(change).await {
                     Ok(_) => {
-                        tracing::info!(?change, "the group of coordinators has changed");
+                        tracing::info!(?change, "Raft membership changed");
                         continue;
                     }
-                    Err(error) => tracing::warn!(%error, ?change, "no change of the group yet"),
+                    Err(error) => tracing::warn!(%error, ?change, "Raft membership change failed"),
                 }
             }
             Some(MembershipStep::TransferLeadership(to)) => {
-                tracing::info!(to, "this coordinator was removed: another leads");
+                tracing::info!(to, "coordinator was removed; transferring leadership");
                 let _ = leader.driver.transfer_leader(to);
             }
             None if desired.len() == status.members.len()

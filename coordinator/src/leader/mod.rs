@@ -118,8 +118,8 @@ async fn run_task(task: LeaderTask, leader: Arc<Leader>, shutdown: CancellationT
         ended = work => if ended.is_err() {
             // A coordinator that answers and places nothing looks healthy and is not. What is
             // acknowledged is on disk, so the next start goes on from here.
-            tracing::error!("a leader's loop panicked: the coordinator stops");
-            eprintln!("error: the coordinator stops: one of its loops panicked");
+            tracing::error!("leader task panicked; exiting");
+            eprintln!("error: coordinator is exiting because a leader task panicked");
             // EX_SOFTWARE of sysexits.h.
             std::process::exit(70);
         }

@@ -60,7 +60,7 @@ pub async fn run(leader: &Leader) {
             };
             changed_something |= applied.events.iter().any(Event::is_change);
             for event in applied.events.iter().filter(|event| !event.is_change()) {
-                tracing::warn!(?event, "a fresh plan was refused in part");
+                tracing::warn!(?event, "plan was partly rejected");
             }
         }
         leader.read(|state| decisions.retain(|decision| decisions::was_applied(state, decision)));

@@ -20,7 +20,7 @@ pub async fn run(leader: &Leader) {
         if let Some(level) = due {
             let command = Command::AdoptRules(AdoptRules { level });
             match leader.propose(command).await {
-                Some(_) => tracing::info!(level, "the log follows the rules of a newer level"),
+                Some(_) => tracing::info!(level, "upgraded state machine rules"),
                 None => tokio::time::sleep(RETRY_AFTER).await,
             }
         } else if applied.changed().await.is_err() {
@@ -62,7 +62,7 @@ mod tests {
         assert_eq!(
             pending_level(&state),
             Some(FEATURE_LEVEL),
-            "alone, it decides by itself"
+            "a standalone coordinator should upgrade immediately"
         );
         let address = "10.0.0.1:7300".to_owned();
         let older = Command::FoundCluster(FoundCluster {
@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(
             pending_level(&state),
             None,
-            "a program of this level cannot read it"
+            "level 10 cannot decode AdoptRules"
         );
         let upgraded = Command::SetCoordinator(SetCoordinator {
             id: 1,

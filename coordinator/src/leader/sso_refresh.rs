@@ -24,11 +24,14 @@ pub async fn run(leader: &Leader) {
         let now_us = coordinator_driver::now_us();
         let due = leader.read(|state| due(state, &last_attempt_us, now_us));
         last_attempt_us.extend(due.iter().map(|user| (user.clone(), now_us)));
-        let renewals = futures::stream::iter(due).for_each_concurrent(MAX_CONCURRENT_REFRESHES, |user| async move {
-            if let Err(reason) = renew(leader, &user).await {
-                tracing::warn!(%user, reason, "sign-on was not renewed; the leader will try again");
-            }
-        });
+        let renewals = futures::stream::iter(due).for_each_concurrent(
+            MAX_CONCURRENT_REFRESHES,
+            |user| async move {
+                if let Err(reason) = renew(leader, &user).await {
+                    tracing::warn!(%user, reason, "failed to refresh SSO account; will retry");
+                }
+            },
+        );
         renewals.await;
     }
 }

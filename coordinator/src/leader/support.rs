@@ -180,7 +180,7 @@ pub async fn expire(leader: &Leader) {
         if let Err(error) =
             friction_result.and(help_requests::expire(&leader.tracking, now_us).await)
         {
-            tracing::warn!(%error, "expired friction and requests for help could not be deleted");
+            tracing::warn!(%error, "failed to delete expired friction events and help requests");
         }
     }
 }

@@ -52,7 +52,7 @@ pub(crate) fn verify(
     nonce: Option<&str>,
 ) -> Result<Value, SsoError> {
     let invalid = |error: &dyn std::fmt::Display| {
-        Invalid(format!("the provider's ID token is not valid: {error}"))
+        Invalid(format!("invalid ID token from the provider: {error}"))
     };
     let keys: CoreJsonWebKeySet = serde_json::from_value(keys).map_err(|error| invalid(&error))?;
     let issuer = IssuerUrl::new(registration.issuer.clone()).map_err(|error| invalid(&error))?;
@@ -62,7 +62,7 @@ pub(crate) fn verify(
     let signed: SignedIdToken = id_token.parse().map_err(|error| invalid(&error))?;
     let check_nonce = |found: Option<&Nonce>| match nonce {
         Some(sent) if found.is_none_or(|found| found.secret() != sent) => {
-            Err("it belongs to another login".to_owned())
+            Err("the nonce belongs to another login".to_owned())
         }
         _ => Ok(()),
     };
@@ -107,7 +107,9 @@ pub(crate) fn parse_identity(
     let login = login.unwrap_or_default().to_lowercase();
     let is_unverified = claims["email_verified"] == false || claims["email_verified"] == "false";
     Ok(SsoIdentity {
-        subject: text("sub").ok_or_else(|| Invalid("the provider names no subject".to_owned()))?,
+        subject: text("sub").ok_or_else(|| {
+            Invalid("the provider's `sub` claim is missing or invalid".to_owned())
+        })?,
         suggested_name: login.split('@').next().unwrap_or_default().to_owned(),
         email: text("email").filter(|_| !is_unverified),
         name: text("name"),

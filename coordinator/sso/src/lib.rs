@@ -36,7 +36,7 @@ pub struct ClientRegistration {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SsoError {
     /// The provider answered with an OAuth error.
-    #[error("the provider refused: {code}{}", if description.is_empty() { String::new() } else { format!(" ({description})") })]
+    #[error("the provider rejected the request: {code}{}", if description.is_empty() { String::new() } else { format!(" ({description})") })]
     Rejected {
         /// The error code, such as `invalid_grant`.
         code: String,
@@ -80,7 +80,7 @@ mod tests {
         assert!(rejected.is_user_rejected());
         assert_eq!(
             rejected.to_string(),
-            "the provider refused: invalid_grant (user is disabled)"
+            "the provider rejected the request: invalid_grant (user is disabled)"
         );
         assert!(!SsoError::rejected("invalid_client", "").is_user_rejected());
         assert!(!SsoError::Unavailable("invalid_grant".to_owned()).is_user_rejected());

@@ -90,7 +90,8 @@ fn text(response: &Value, name: &str) -> Option<String> {
 }
 
 fn required(response: &Value, name: &str) -> Result<String, SsoError> {
-    text(response, name).ok_or_else(|| Invalid(format!("the provider's answer has no {name}")))
+    text(response, name)
+        .ok_or_else(|| Invalid(format!("the provider's response is missing {name}")))
 }
 
 fn scope(registration: &ClientRegistration) -> String {
@@ -114,11 +115,14 @@ impl Provider {
         let base = issuer.trim_end_matches('/');
         let url = endpoint(issuer, &format!("{base}/.well-known/openid-configuration"))?;
         let document = self.http.send(&url, None, None).await?;
-        let discovery: DiscoveryDocument = serde_json::from_value(document)
-            .map_err(|error| Invalid(format!("{url} describes no OpenID provider: {error}")))?;
+        let discovery: DiscoveryDocument = serde_json::from_value(document).map_err(|error| {
+            Invalid(format!(
+                "invalid OpenID discovery document at {url}: {error}"
+            ))
+        })?;
         if discovery.issuer != issuer {
             return Err(Invalid(format!(
-                "the provider at {issuer} calls itself {:?}",
+                "the provider at {issuer} reports a different issuer: {:?}",
                 discovery.issuer
             )));
         }
@@ -209,7 +213,7 @@ impl Provider {
             }
         };
         let subject_mismatch =
-            || Invalid("the provider has answered about another person".to_owned());
+            || Invalid("the provider's response is for a different user".to_owned());
         if subject.is_some_and(|subject| claims["sub"] != subject) {
             return Err(subject_mismatch());
         }

@@ -26,13 +26,15 @@ fn is_loopback(url: &Url) -> bool {
 fn secure_url(label: &str, text: &str) -> Result<Url, SsoError> {
     let url = Url::parse(text).map_err(|error| Invalid(format!("{label} {text:?}: {error}")))?;
     if !url.username().is_empty() || url.password().is_some() {
-        return Err(Invalid(format!("{label} must not contain a login")));
+        return Err(Invalid(format!(
+            "{label} must not contain a user name or password"
+        )));
     }
     match url.scheme() {
         "https" => Ok(url),
         "http" if is_loopback(&url) => Ok(url),
         _ => Err(Invalid(format!(
-            "{label} {text:?} must begin with https://, unless it is on this machine"
+            "{label} {text:?} must begin with https:// unless it is a loopback address"
         ))),
     }
 }
@@ -43,7 +45,7 @@ pub fn check_issuer(text: &str) -> Result<(), SsoError> {
     match url.query().or(url.fragment()) {
         None => Ok(()),
         Some(_) => Err(Invalid(format!(
-            "the issuer {text:?} must have no query and no fragment"
+            "the issuer {text:?} must not have a query or fragment"
         ))),
     }
 }
@@ -64,7 +66,7 @@ pub(crate) fn endpoint(issuer: &str, text: &str) -> Result<Url, SsoError> {
     let url = secure_url("the provider's address", text)?;
     if is_loopback(&url) && !is_loopback(&secure_url("the issuer", issuer)?) {
         return Err(Invalid(format!(
-            "the provider's address {text:?} is on this machine, and the issuer is not"
+            "the provider's endpoint {text:?} is a loopback address, but the issuer is remote"
         )));
     }
     Ok(url)
@@ -94,14 +96,14 @@ impl ProviderHttpClient {
         }
         let request = request
             .body(Full::from(form.unwrap_or_default()))
-            .map_err(|error| Invalid(format!("cannot ask {url}: {error}")))?;
+            .map_err(|error| Invalid(format!("failed to build a request for {url}: {error}")))?;
         let client = self.0.get_or_init(HttpClient::external);
         match client
             .fetch(request, MAX_RESPONSE_BYTES, REQUEST_TIMEOUT)
             .await
         {
             Ok((status, body)) => parse_response(url, status, &body),
-            Err(reason) => Err(Unavailable(format!("no answer from {url}: {reason}"))),
+            Err(reason) => Err(Unavailable(format!("request to {url} failed: {reason}"))),
         }
     }
 }
@@ -110,11 +112,11 @@ fn parse_response(url: &Url, status: StatusCode, body: &[u8]) -> Result<Value, S
     let document: Value = serde_json::from_slice(body).unwrap_or_default();
     let description = document["error_description"].as_str().unwrap_or_default();
     match document["error"].as_str() {
-        _ if status.is_server_error() => Err(Unavailable(format!("{url} answered {status}"))),
+        _ if status.is_server_error() => Err(Unavailable(format!("{url} returned {status}"))),
         Some(code) => Err(SsoError::rejected(code, description)),
-        None if !status.is_success() => Err(Invalid(format!("{url} answered {status}"))),
+        None if !status.is_success() => Err(Invalid(format!("{url} returned {status}"))),
         None if document.is_object() => Ok(document),
-        None => Err(Invalid(format!("{url} answered with no JSON object"))),
+        None => Err(Invalid(format!("{url} did not return a JSON object"))),
     }
 }
 

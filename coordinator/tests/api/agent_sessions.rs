@@ -194,7 +194,7 @@ impl Platform {
             stream: stream.into_inner(),
         };
         let coordinator_message::Message::Welcome(welcome) = agent.next().await else {
-            panic!("a session is welcomed first");
+            panic!("the first message of a session should be Welcome");
         };
         assert!(welcome.lease_ms > 0);
         Ok(agent)
@@ -210,10 +210,10 @@ impl FakeAgent {
     async fn next(&mut self) -> coordinator_message::Message {
         let message = tokio::time::timeout(TIMEOUT, self.stream.message())
             .await
-            .expect("in time");
+            .expect("timed out waiting for a coordinator message");
         message
             .unwrap()
-            .expect("the session goes on")
+            .expect("the session closed unexpectedly")
             .message
             .unwrap()
     }
@@ -338,7 +338,7 @@ async fn accepts_unacknowledged_exit_after_agent_reconnects() {
     let desired = reconnected.desired().await;
     assert!(
         desired.full && desired.upsert.is_empty(),
-        "it is not started again"
+        "the run should not be restarted"
     );
     assert_eq!(desired.retire, vec![assignment.key.unwrap()]);
     let (_, view) = platform
@@ -485,7 +485,11 @@ async fn rejects_report_and_journal_with_wrong_epoch() {
         .append_journal(platform.with_agent_key("one", reserved))
         .await
         .unwrap_err();
-    assert_eq!(error.code(), Code::InvalidArgument, "another member's");
+    assert_eq!(
+        error.code(),
+        Code::InvalidArgument,
+        "the writer id belongs to another rank"
+    );
     let token = serde_json::json!({"user": "node-2", "tenant": "default", "role": "agent"});
     let (_, created) = platform.admin("POST", "/v1/tokens", Some(token)).await;
     let mut other = platform.with_agent_key("one", append(assignment.epoch));
@@ -528,7 +532,7 @@ async fn log_follow_resumes_after_agent_reconnects() {
         drop(agent);
         let mut reconnected = platform.agent(vec![running(&assignment)]).await;
         let request = reconnected.log_request().await;
-        assert_eq!(request.offset, 8, "asked again from where the reader was");
+        assert_eq!(request.offset, 8, "should resume at the reader's offset");
         let last = LogChunk {
             request: request.request,
             offset: 8,
@@ -621,7 +625,7 @@ async fn standalone_coordinator_rejects_non_loopback_address() {
     );
     assert!(
         !folder.path().join("coordinator").exists(),
-        "nothing was touched"
+        "the data folder should not be created"
     );
 }
 

@@ -54,7 +54,11 @@ fn access_table_matches_declared_access_of_every_operation() {
     for (operation, _) in table::all() {
         let listed = rows.get(&(operation.method, path_pattern(operation.path)));
         let (id, access) = (operation.id, operation.access);
-        assert_eq!(listed, Some(&access), "say in table() who may: {id}");
+        assert_eq!(
+            listed,
+            Some(&access),
+            "missing or wrong access level in table() for {id}"
+        );
     }
 }
 
@@ -104,14 +108,14 @@ async fn enforces_roles_and_tenant_isolation() {
         if !matches!(required_access, Certified | Open) {
             for secret in ["", "no-token"] {
                 let (status, _) = platform.send(method, &path, secret, body.clone()).await;
-                assert_eq!(status, 401, "nobody: {method} {path}");
+                assert_eq!(status, 401, "unauthenticated: {method} {path}");
             }
         }
         for caller in &callers {
             let (status, text) = platform
                 .send(method, &path, &caller.secret, body.clone())
                 .await;
-            let context = format!("{}: {method} {path} answered {status} {text}", caller.name);
+            let context = format!("{}: {method} {path} returned {status} {text}", caller.name);
             assert!(status < 500, "{context}");
             if caller.is_allowed(required_access) {
                 assert!(status != 401 && status != 403, "{context}");

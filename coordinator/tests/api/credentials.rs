@@ -146,7 +146,10 @@ impl Founder {
         let address = self.coordinator.address.to_string();
         let (key, response) = join(&address, &token, None, None, 1).await.unwrap();
         let again = join(&address, &token, None, None, 1).await;
-        assert!(again.is_err(), "a join token lets in one key");
+        assert!(
+            again.is_err(),
+            "a join token should be valid for only one key"
+        );
         let identity = Identity::new(&response.authority, &response.certificate, &key).unwrap();
         Caller {
             name: "agent",
@@ -341,6 +344,6 @@ async fn client_skips_unresponsive_coordinator() {
     let result = founder.http(&caller, Method::GET, "/v1/whoami", &Value::Null);
     let (status, _) = tokio::time::timeout(Duration::from_secs(60), result)
         .await
-        .expect("the other one answers");
+        .expect("the second coordinator should respond");
     assert_eq!(status, 200);
 }

@@ -86,7 +86,7 @@ fn documents_every_request_and_response_type() {
     let document = document(table::all());
     let schemas = document["components"]["schemas"].as_object().unwrap();
     // The first is a wrapper whose fields the reports have themselves, the second a file.
-    let exempt = ["FromBooks", "FileList"];
+    let exempt = ["ReportWithGaps", "FileList"];
     let mut paths = vec![std::path::PathBuf::from(TYPES)];
     while let Some(path) = paths.pop() {
         if let Ok(entries) = path.read_dir() {
@@ -99,7 +99,10 @@ fn documents_every_request_and_response_type() {
             rest.split(|letter: char| !letter.is_alphanumeric()).next()
         });
         for name in names.filter(|name| !exempt.contains(name)) {
-            assert!(schemas.contains_key(name), "{name} is in no operation");
+            assert!(
+                schemas.contains_key(name),
+                "{name} is not used by any operation"
+            );
         }
     }
 }
@@ -168,6 +171,6 @@ fn openapi_has_descriptions_and_no_dangling_references() {
 fn http_reference_page_is_up_to_date() {
     assert!(
         read_to_string(PAGE).unwrap_or_default() == reference(),
-        "docs/reference/http.md is old; run: platform reference --http > docs/reference/http.md"
+        "docs/reference/http.md is out of date; run: platform reference --http > docs/reference/http.md"
     );
 }

@@ -46,7 +46,11 @@ async fn knowing_hash_does_not_grant_blob_access() {
         (read().await, submit().await, refer("1").await),
         (404, 409, 2)
     );
-    assert_eq!(read().await, 404, "it was only referred to");
+    assert_eq!(
+        read().await,
+        404,
+        "referencing a blob should not grant access"
+    );
     // Nobody learns that the blob exists: other bytes are refused, and the right ones are accepted as if they were new.
     let put = async |bytes: &str| {
         let bytes = bytes.as_bytes().to_vec();
@@ -91,7 +95,7 @@ async fn model_name_belongs_to_first_registering_tenant() {
     assert_eq!(
         register(&blue, 3, "churn").await["version"],
         2,
-        "no number is lost"
+        "a rejected registration should not consume a version"
     );
     assert_eq!(register(&red, 4, "churn-red").await["version"], 1);
     // Everybody can read the names of models. Only the tenant can read the content of a version.

@@ -35,7 +35,7 @@ impl Document {
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, TrackingError> {
         T::deserialize(&self.body).map_err(|error| {
             let id = &self.id;
-            TrackingError::Damaged(format!("the record {id:?} cannot be read: {error}"))
+            TrackingError::Damaged(format!("failed to decode document {id:?}: {error}"))
         })
     }
 }
@@ -59,8 +59,9 @@ impl Edits {
         scope: impl Into<String>,
         body: &impl Serialize,
     ) -> Result<Self, TrackingError> {
-        let body = serde_json::to_value(body)
-            .map_err(|error| TrackingError::Invalid(format!("it cannot be stored: {error}")))?;
+        let body = serde_json::to_value(body).map_err(|error| {
+            TrackingError::Invalid(format!("failed to encode document: {error}"))
+        })?;
         self.put.push((id.into(), scope.into(), body));
         Ok(self)
     }
@@ -237,7 +238,7 @@ impl Tracking {
             Selector::Id(id) => (true, id.to_owned()),
             Selector::Scope(scope) => (false, scope.to_owned()),
             Selector::Ids(_) => {
-                let message = "documents are changed one by one, or all of a scope".to_owned();
+                let message = "documents can only be updated by a single id or by scope".to_owned();
                 return Err(TrackingError::Invalid(message));
             }
         };

@@ -85,7 +85,7 @@ async fn columns_of(
 }
 
 fn invalid(cause: impl std::fmt::Display) -> TrackingError {
-    TrackingError::Invalid(format!("the database dump is not valid: {cause}"))
+    TrackingError::Invalid(format!("invalid database dump: {cause}"))
 }
 
 impl Tracking {
@@ -155,7 +155,8 @@ fn check_schema(schema: i64) -> Result<(), TrackingError> {
         return Ok(());
     }
     Err(TrackingError::Invalid(format!(
-        "the database has schema version {schema}, and this program knows up to {SCHEMA_VERSION}; upgrade the program"
+        "the database has schema version {schema}, but this program supports up to {SCHEMA_VERSION}; upgrade \
+         the program"
     )))
 }
 
@@ -175,7 +176,7 @@ impl<'a> DumpReader<'a> {
             rows: 0,
         };
         let DumpLine::Start { schema } = reader.read()? else {
-            return Err(invalid("it does not start with a schema version"));
+            return Err(invalid("missing schema version header"));
         };
         check_schema(schema)?;
         Ok((reader, schema))
@@ -241,7 +242,7 @@ impl Database {
                 line = load_table(&mut transaction, &mut reader, &table, &columns).await?;
             }
             if !matches!(line, DumpLine::End { .. }) {
-                return Err(invalid("a line is out of place"));
+                return Err(invalid("expected a table header or the end marker"));
             }
             for sql in [
                 "DELETE FROM ledger WHERE sequence > $1",
@@ -285,7 +286,7 @@ async fn load_table(
         for (column, value) in columns.iter().zip(row) {
             let type_error = || {
                 invalid(format!(
-                    "a value of {table}.{} is no {}",
+                    "a value in {table}.{} is not a valid {}",
                     column.name, column.sql_type
                 ))
             };

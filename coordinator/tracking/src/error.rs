@@ -28,7 +28,7 @@ pub enum TrackingError {
     #[error("{0}")]
     Exists(String),
     /// More bytes than one call may carry.
-    #[error("{given} bytes in one call, at most {limit}; send fewer lines at a time")]
+    #[error("request of {given} bytes exceeds the limit of {limit}; send fewer lines at a time")]
     TooLarge {
         /// What came.
         given: usize,
@@ -36,7 +36,7 @@ pub enum TrackingError {
         limit: usize,
     },
     /// The disk under the store is full. Nothing was stored; send again once there is room.
-    #[error("the disk of the tracking store is full; free some space, nothing was lost")]
+    #[error("the disk of the tracking store is full; free some space (no data was lost)")]
     DiskFull,
     /// The store could not answer. Nothing is known to be stored.
     #[error("the tracking store is unavailable: {0}")]
@@ -50,8 +50,8 @@ pub enum TrackingError {
     /// The database lacks records that the cluster has deleted since: it is older than the cluster's state.
     #[error(
         "outbox record {first} does not follow {stored}: the database was restored from a backup that is \
-         older than the cluster, or is another cluster's; nothing is written to it until somebody has \
-         looked: see \"Restore\" in docs/maintain.md"
+         older than the cluster, or belongs to another cluster; export is paused: see \"Restore\" in \
+         docs/maintain.md"
     )]
     Behind {
         /// The last record that the database has.
@@ -61,9 +61,9 @@ pub enum TrackingError {
     },
     /// The database has another record under the same number: it is newer than the cluster's state.
     #[error(
-        "the books have another record {sequence} than this cluster made: it was restored from a \
-         snapshot that is older than they are, or they are another cluster's; nothing is lost, and \
-         nothing more is written to them until they are cut back: see \"Restore\" in docs/maintain.md"
+        "accounting record {sequence} in the database differs from this cluster's: the cluster was restored \
+         from an older snapshot, or the database belongs to another cluster; no data is lost, but export is \
+         paused until the conflicting records are removed: see \"Restore\" in docs/maintain.md"
     )]
     Diverged {
         /// The first record that is not the same.
@@ -89,8 +89,8 @@ impl From<sqlx::Error> for TrackingError {
             sqlx::Error::Decode(_) | sqlx::Error::ColumnDecode { .. }
         ) {
             return Self::Damaged(format!(
-                "a record in the database of the tracking store cannot be read ({error}): its disk, or somebody, has \
-                 changed it. What else it holds can be used; restore it from a backup to have this one"
+                "a record in the tracking database is corrupt and cannot be read ({error}); other records \
+                 are unaffected; restore the database from a backup to recover it"
             ));
         }
         let code = error
@@ -101,13 +101,13 @@ impl From<sqlx::Error> for TrackingError {
             Some("13" | "53100") => Self::DiskFull,
             // SQLITE_CORRUPT, with its kinds, and SQLITE_NOTADB.
             Some("11" | "267" | "523" | "779" | "26") => Self::Unusable(format!(
-                "its file is damaged ({error}); restore the folder from a backup, or move it away to go on \
-                 without what it holds"
+                "the database file is damaged ({error}); restore the folder from a backup, or move it away \
+                 to start with an empty database"
             )),
             // PostgreSQL's data_corrupted and index_corrupted.
             Some("XX001" | "XX002") => Self::Damaged(format!(
-                "the database of the tracking store says that its disk damaged a part of it ({error}); what else it \
-                 holds can be used. Restore it from a backup: see \"Restore\" in docs/maintain.md"
+                "part of the tracking database is damaged ({error}); other data is unaffected. Restore it \
+                 from a backup: see \"Restore\" in docs/maintain.md"
             )),
             // Wrong user or password, no such database, not allowed.
             Some("28000" | "28P01" | "3D000" | "42501") => Self::Unusable(error.to_string()),
@@ -121,10 +121,10 @@ impl From<MigrateError> for TrackingError {
         match error {
             MigrateError::Execute(error) | MigrateError::ExecuteMigration(error, _) => error.into(),
             MigrateError::VersionMissing(version) => Self::Unusable(format!(
-                "its schema has version {version}, which this program does not know, for a newer one \
-                 made it; run that one here too"
+                "unsupported schema version {version}: a newer release migrated the database; upgrade this \
+                 coordinator"
             )),
-            other => Self::Unusable(format!("its schema cannot be brought up to date: {other}")),
+            other => Self::Unusable(format!("schema migration failed: {other}")),
         }
     }
 }

@@ -139,7 +139,8 @@ pub(crate) fn parse(lines: &[u8]) -> Result<Vec<Record>, TrackingError> {
         }
         records.push(parse_line(line).ok_or_else(|| {
             TrackingError::Invalid(format!(
-                "line {} of the call carries no sequence: {:?}; each line is one JSON object with \"s\", from 1",
+                "line {} has no sequence number: {:?}; each line must be a JSON object with an \"s\" field \
+                 of at least 1",
                 number + 1,
                 String::from_utf8_lossy(&line[..line.len().min(80)])
             ))
@@ -168,7 +169,7 @@ fn parse_line(line: &[u8]) -> Option<Record> {
             body: raw.validate(),
         }),
         Ok(_) => None,
-        Err(error) => invalid(format!("the record cannot be read: {error}")),
+        Err(error) => invalid(format!("malformed record: {error}")),
     }
 }
 
@@ -236,7 +237,7 @@ impl RawRecord<'_> {
                 if let Some(parent) = self.parent.as_deref()
                     && !is_tracked_run(parent)
                 {
-                    return Err(format!("parent {parent:?} is not the id of a run"));
+                    return Err(format!("parent {parent:?} is not a valid run id"));
                 }
                 Ok(Body::Open {
                     name: required("name", self.name)?,
@@ -324,7 +325,7 @@ impl RawRecord<'_> {
                         "failed" => true,
                         other => {
                             return Err(format!(
-                                "status {other:?} is not known; allowed are finished and failed"
+                                "invalid status {other:?}: expected finished or failed"
                             ));
                         }
                     },
@@ -335,7 +336,7 @@ impl RawRecord<'_> {
             // Taken, and answered with what its sender could not give us.
             LOST => Err(required("why", self.why)?.chars().take(1000).collect()),
             other => Err(format!(
-                "kind {:?} is not known to this version",
+                "unknown record kind {:?}",
                 other.chars().take(40).collect::<String>()
             )),
         }
@@ -385,7 +386,7 @@ fn check_artifact(artifact: &Artifact) -> Result<(), String> {
 fn parse_points(names: Vec<Text<'_>>, raw: Vec<RawPoint>) -> Result<Body, String> {
     if names.len() > MAX_KEYS_PER_RUN {
         return Err(format!(
-            "{} metric names in one record, at most {MAX_KEYS_PER_RUN}",
+            "record has {} metric names; the maximum is {MAX_KEYS_PER_RUN}",
             names.len()
         ));
     }
@@ -404,7 +405,7 @@ fn parse_points(names: Vec<Text<'_>>, raw: Vec<RawPoint>) -> Result<Body, String
     for RawPoint { key, point } in raw {
         if key as usize >= keys.len() {
             return Err(format!(
-                "a point is of key {key}, but the record names {}",
+                "key index {key} is out of range for a record with {} keys",
                 keys.len()
             ));
         }
@@ -536,22 +537,22 @@ mod tests {
     fn invalid_records_report_specific_errors() {
         for (line, part) in [
             (r#"{"s":1}"#, "\"k\" is missing"),
-            (r#"{"s":1,"k":"later"}"#, "kind \"later\" is not known"),
+            (r#"{"s":1,"k":"later"}"#, "unknown record kind \"later\""),
             (
                 r#"{"s":1,"k":"points","keys":["a"]}"#,
                 "\"points\" is missing",
             ),
             (
                 r#"{"s":1,"k":"points","keys":["a"],"points":[[1,0,0,0]]}"#,
-                "of key 1",
+                "key index 1",
             ),
             (
                 r#"{"s":1,"k":"points","keys":["a"],"points":[[0,0,0]]}"#,
-                "cannot be read",
+                "malformed record",
             ),
             (
                 r#"{"s":1,"k":"points","keys":["a"],"points":[[0,0,0,1e999]]}"#,
-                "cannot be read",
+                "malformed record",
             ),
             (
                 r#"{"s":1,"k":"points","keys":["a"],"points":[[0,0,0,"nan"]]}"#,
@@ -559,22 +560,22 @@ mod tests {
             ),
             (
                 r#"{"s":1,"k":"points","keys":["a"],"points":[[0,0,0,1"#,
-                "cannot be read",
+                "malformed record",
             ),
             (
                 r#"{"s":1,"k":"points","keys":["a"]} trailing"#,
-                "cannot be read",
+                "malformed record",
             ),
             (r#"{"s":1,"k":"params","params":{"a":[1]}}"#, "not a scalar"),
             (r#"{"s":1,"k":"tags","tags":{"":"x"}}"#, "empty name"),
-            (r#"{"s":1,"k":"tags","tags":{"a":1}}"#, "cannot be read"),
+            (r#"{"s":1,"k":"tags","tags":{"a":1}}"#, "malformed record"),
             (
                 r#"{"s":1,"k":"checkpoint","step":41}"#,
                 "\"at_us\" is missing",
             ),
             (
                 r#"{"s":1,"k":"progress","done":-1,"total":2}"#,
-                "cannot be read",
+                "malformed record",
             ),
             (
                 r#"{"s":1,"k":"artifact","path":"../x","sha256":"","size_bytes":1}"#,
@@ -590,11 +591,11 @@ mod tests {
             ),
             (
                 r#"{"s":1,"k":"close","status":"done","ended_us":1}"#,
-                "finished and failed",
+                "finished or failed",
             ),
             (
                 r#"{"s":1,"k":"open","name":"n","parent":"../x","started_us":1}"#,
-                "not the id of a run",
+                "not a valid run id",
             ),
         ] {
             let error = error_of(line);

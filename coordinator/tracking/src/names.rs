@@ -39,14 +39,12 @@ pub(crate) fn check_key(kind: &str, key: &str) -> Result<(), String> {
         Err(format!("a {kind} has an empty name"))
     } else if key.len() > MAX_NAME_BYTES {
         Err(format!(
-            "the name of a {kind} has {} bytes, at most {MAX_NAME_BYTES}: {:?}...",
+            "{kind} name has {} bytes, but the maximum is {MAX_NAME_BYTES}: {:?}...",
             key.len(),
             key.chars().take(40).collect::<String>()
         ))
     } else if key.chars().any(char::is_control) {
-        Err(format!(
-            "the name of {kind} {key:?} has a control character"
-        ))
+        Err(format!("{kind} name {key:?} contains a control character"))
     } else {
         Ok(())
     }
@@ -58,7 +56,8 @@ pub(crate) fn check_model(name: &str) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "model name {:?} is not valid: allowed are 1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
+            "invalid model name {:?}: expected 1 to 63 lower-case letters, digits, '-', '_' or '.', \
+             beginning with a letter or digit",
             name.chars().take(80).collect::<String>()
         ))
     }

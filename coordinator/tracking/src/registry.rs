@@ -63,8 +63,8 @@ pub(crate) async fn store_version(
         .await?;
     if owner != new.tenant {
         return Ok(Err(format!(
-            "model {:?} belongs to tenant {owner}, and only its members add versions; register under another name, \
-             such as {}-{}, or ask them",
+            "model {:?} belongs to tenant {owner}, and only its members can add versions; register under \
+             another name, such as {}-{}, or ask a member of that tenant",
             new.name, new.name, new.tenant
         )));
     }
@@ -278,5 +278,5 @@ async fn exists(transaction: &mut Transaction<'_>, name: &str) -> Result<bool, s
 }
 
 fn already_exists(name: &str) -> TrackingError {
-    TrackingError::Exists(format!("a model named {name:?} exists already"))
+    TrackingError::Exists(format!("a model named {name:?} already exists"))
 }

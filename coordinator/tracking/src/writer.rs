@@ -98,7 +98,7 @@ impl Writer {
         if let Some(connection) = self.connection
             && let Err(error) = connection.close().await
         {
-            tracing::warn!(%error, "the tracking store did not close cleanly; nothing acknowledged is lost");
+            tracing::warn!(%error, "failed to close the tracking store cleanly; no acknowledged data was lost");
         }
         if let Some(reply) = closing {
             let _ = reply.send(());
@@ -151,7 +151,7 @@ impl Writer {
             None => Err(self.outage.borrow().clone().unwrap_or_else(not_attempted)),
         };
         if let Err(error) = outcome {
-            tracing::error!(calls = replies.len(), %error, "nothing of these calls was stored");
+            tracing::error!(calls = replies.len(), %error, "failed to commit tracking writes");
             replies
                 .iter_mut()
                 .for_each(|response| response.fail(&error));
@@ -181,12 +181,12 @@ impl Writer {
             Ok(connection) => {
                 self.connection = Some(connection);
                 if self.outage.send_replace(None).is_some() {
-                    tracing::warn!(database = %self.database, "the tracking store is back; what waits follows");
+                    tracing::warn!(database = %self.database, "reconnected to the tracking store; buffered records will now be stored");
                 }
             }
             Err(error) => {
                 if self.outage.send_replace(Some(error.clone())).is_none() {
-                    tracing::error!(%error, "the tracking store is away; runs go on, and what is recorded of them waits");
+                    tracing::error!(%error, "the tracking store is unavailable; runs continue and their records are buffered");
                 }
             }
         }
@@ -194,7 +194,7 @@ impl Writer {
 }
 
 fn not_attempted() -> TrackingError {
-    TrackingError::Unavailable("the write was not reached".to_owned())
+    TrackingError::Unavailable("the write was not attempted".to_owned())
 }
 
 /// A write without its reply.
@@ -271,7 +271,7 @@ async fn commit(
                 }
             }
             // Built side by side above.
-            _ => unreachable!("a write and its answer are of one kind"),
+            _ => unreachable!("write and reply variants must match"),
         }
     }
     let number = transaction.increment_counter().await?;
@@ -291,7 +291,7 @@ impl Tracking {
             let (connection, outage) = match database.connect().await {
                 Ok(connection) => (Some(connection), None),
                 Err(error) if database.is_transient(&error) => {
-                    tracing::warn!(%error, "the platform starts without its tracking store, and goes on asking for it");
+                    tracing::warn!(%error, "failed to connect to the tracking store; starting without it and retrying");
                     (None, Some(error))
                 }
                 Err(error) => return Err(error),

@@ -27,7 +27,7 @@ pub async fn obtain(shared: &Shared) {
         return;
     };
     while let Err(error) = request_certificate(shared, ca_pem).await {
-        tracing::warn!(%error, "no certificate for this gateway yet");
+        tracing::warn!(%error, "failed to obtain the gateway's client certificate");
         if matches!(&error, CertificateError::Call(CallError::Rejected { status, .. }) if status.is_client_error())
         {
             // It will not be given one soon, and can serve the models of its own machine.

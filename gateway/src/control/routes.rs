@@ -33,7 +33,7 @@ pub async fn watch(shared: Arc<Shared>, shutdown: CancellationToken) {
                     tracing::info!(
                         index = table.index,
                         models = table.models.len(),
-                        "a new table"
+                        "routing table updated"
                     );
                     after = Some(table.index);
                     shared.update_routes(table);
@@ -44,7 +44,7 @@ pub async fn watch(shared: Arc<Shared>, shutdown: CancellationToken) {
             Err(error) => {
                 // Once for each outage, or a night of it fills the log.
                 if failures == 0 {
-                    tracing::warn!(%error, "no table from the coordinator; requests go by the last one");
+                    tracing::warn!(%error, "failed to fetch the routing table; using the last known one");
                 }
                 failures += 1;
                 match error {

@@ -39,7 +39,7 @@ pub async fn report(shared: Arc<Shared>, shutdown: CancellationToken) {
                 versions: std::mem::take(&mut unreported),
             };
             if let Err(error) = shared.coordinator.report(&report).await {
-                tracing::debug!(%error, "the traffic is told again with the next");
+                tracing::debug!(%error, "failed to report traffic; retrying with the next report");
                 unreported = report.versions;
             }
         }

@@ -96,7 +96,10 @@ mod tests {
         let mut activity = Activity::default();
         let before = activity.mark();
         let unread = activity.queue();
-        assert!(!activity.is_stalled(before), "it was queued since");
+        assert!(
+            !activity.is_stalled(before),
+            "the chunk was queued after the mark"
+        );
         let mark = activity.mark();
         let other = activity.queue();
         activity.dequeue(other);

@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(
             health.ejected_until_us,
             Some(now_us + 1 + 2_000_000),
-            "it flaps"
+            "a flapping replica should keep its back-off"
         );
         let much_later_us = now_us + 2 * FAILURE_RESET_US;
         record_request(
@@ -240,7 +240,7 @@ mod tests {
         let pick = |health: &ReplicaHealth| pick([(0, &other), (1, health)].into_iter(), now_us);
         assert_eq!(pick(&health), Some(1));
         health.begin(now_us);
-        assert_eq!(pick(&health), Some(0), "one is enough");
+        assert_eq!(pick(&health), Some(0), "only one probe should be in flight");
         health.end(None, now_us, now_us, ONE_HEALTHY_PEER);
         assert_eq!(pick(&health), Some(1));
     }

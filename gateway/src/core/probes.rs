@@ -94,7 +94,7 @@ mod tests {
         let during_warmup = count_probes(&mut ProbeSchedule::default(), 10, 5_000, 40);
         assert!(
             during_warmup < 10,
-            "{during_warmup} in the first half second"
+            "{during_warmup} probes in the first half second"
         );
         let with_light_traffic = count_probes(&mut ProbeSchedule::default(), 10, 5_000, 8);
         assert!(

@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(
             limiter.try_acquire("sales", 60_000),
             Ok(()),
-            "each has its own"
+            "each tenant has its own bucket"
         );
         assert_eq!(limiter.try_acquire("research", 100_000), Ok(()));
         assert_eq!(limiter.try_acquire("research", 100_000), Err(100_000));

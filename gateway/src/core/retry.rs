@@ -63,7 +63,10 @@ mod tests {
                     expected,
                     "{method} {failure:?}"
                 );
-                assert!(!is_retryable(&method, false, failure), "its body is gone");
+                assert!(
+                    !is_retryable(&method, false, failure),
+                    "a streamed body cannot be retried"
+                );
             }
         }
     }

@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(
             cache.lookup(&ANA, REFRESH_AFTER_US + 1),
             valid(false),
-            "one asks"
+            "only one request should trigger the refresh"
         );
         assert_eq!(cache.lookup(&ANA, TTL_US), TokenStatus::Unknown);
     }
@@ -206,7 +206,11 @@ mod tests {
             cache.record(ANA, &Validation::Unavailable, TTL_US),
             valid(true)
         );
-        assert_eq!(cache.lookup(&ANA, TTL_US + 1), valid(false), "one asks");
+        assert_eq!(
+            cache.lookup(&ANA, TTL_US + 1),
+            valid(false),
+            "only one request should trigger the refresh"
+        );
         assert_eq!(
             cache.lookup(&ANA, TTL_US + REFRESH_INTERVAL_US),
             valid(true)

@@ -241,7 +241,7 @@ impl<'a> Exchange<'a> {
             tracing::debug!(
                 upstream_path = self.parts.uri.path(),
                 ?failure,
-                "a replica failed"
+                "request to replica failed"
             );
             let mut should_retry = can_retry(retry_body.is_some(), failure);
             if failure == Failure::NoAnswer
@@ -282,7 +282,7 @@ impl<'a> Exchange<'a> {
         match self.shared.coordinator.replica_end(&replica).await {
             Ok(end) => Some(end.crash),
             Err(error) => {
-                tracing::debug!(replica, %error, "nobody says what became of it");
+                tracing::debug!(replica, %error, "failed to query why the replica disconnected");
                 None
             }
         }

@@ -82,7 +82,7 @@ impl Connection {
         let evicted = when_woken(Arc::clone(&self.auth_guard).evicted());
         tokio::select! {
             biased;
-            () = evicted => tracing::debug!("a caller did not authenticate in time"),
+            () = evicted => tracing::debug!("closing a connection that did not authenticate in time"),
             () = served => {}
         }
     }
@@ -93,7 +93,7 @@ impl Connection {
                 self.serve_http2(stream).await;
             }
             Ok(stream) => self.serve_http1(stream).await,
-            Err(error) => tracing::debug!(%error, "no handshake"),
+            Err(error) => tracing::debug!(%error, "TLS handshake failed"),
         }
     }
 
@@ -186,6 +186,6 @@ impl Connection {
 
 fn log_end(ended: hyper::Result<()>) {
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection broke");
+        tracing::debug!(%error, "client connection failed");
     }
 }

@@ -54,7 +54,7 @@ pub async fn serve(
     {
         tracing::warn!(
             connections = server.connections.len(),
-            "requests were cut off"
+            "drain timed out; aborting in-flight requests"
         );
         server.connections.shutdown().await;
     }
@@ -83,7 +83,7 @@ impl Server<'_> {
                 Ok((stream, address)) => self.spawn_connection(stream, address),
                 Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "no connection can be taken");
+                    tracing::warn!(%error, "failed to accept a connection");
                     sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
@@ -98,7 +98,7 @@ impl Server<'_> {
     fn spawn_connection(&mut self, stream: TcpStream, address: SocketAddr) {
         // Small answers must not wait for more to send.
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "no TCP_NODELAY");
+            tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
         let scheme = HeaderValue::from_static(if self.tls.is_some() { "https" } else { "http" });
         let address = HeaderValue::try_from(address.ip().to_canonical().to_string());
@@ -111,7 +111,9 @@ impl Server<'_> {
         self.threads.spawn(&mut self.connections, async move {
             match stream.and_then(TcpStream::from_std) {
                 Ok(stream) => connection.serve(stream, tls).await,
-                Err(error) => tracing::warn!(%error, "a connection cannot be served"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to move a connection to its worker thread")
+                }
             }
         });
     }

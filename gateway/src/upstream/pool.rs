@@ -369,5 +369,5 @@ fn classify_send_error(
 
 /// The replica broke off in the middle of its answer.
 #[derive(Debug, thiserror::Error)]
-#[error("the replica broke off in the middle of its answer")]
+#[error("the replica disconnected or timed out mid-response")]
 pub struct ResponseAborted;

@@ -19,7 +19,7 @@ pub enum BodyError {
     #[error("the body is larger than {0} bytes")]
     TooLarge(u64),
     /// The caller went away, or sent something else than HTTP.
-    #[error("the body broke off")]
+    #[error("the request body is incomplete")]
     Incomplete,
 }
 

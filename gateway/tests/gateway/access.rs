@@ -57,7 +57,7 @@ async fn unauthenticated_clients_can_only_reach_healthz() {
     assert_eq!(
         replica.state.requests.lock().unwrap().len(),
         1,
-        "the model saw no stranger"
+        "unauthenticated requests should not reach the model"
     );
 }
 
@@ -83,7 +83,7 @@ async fn cached_token_stays_valid_during_coordinator_outage() {
     assert_eq!(
         response.status,
         StatusCode::SERVICE_UNAVAILABLE,
-        "nobody can say"
+        "a new token cannot be validated during the outage"
     );
     assert_eq!(response.headers["retry-after"], "1");
     // A table that came meanwhile is followed when it is back.
@@ -127,7 +127,7 @@ async fn forwards_path_and_headers_but_not_token() {
     );
     assert!(
         response.headers.contains_key("x-request-id"),
-        "one was made"
+        "a request id should be generated"
     );
 }
 
@@ -173,7 +173,7 @@ async fn rate_limited_tenant_gets_429_with_retry_after() {
     assert_eq!(response.headers["retry-after"], "1");
     assert_eq!(
         response.json()["allowed"],
-        "2 requests a second for each tenant"
+        "2 requests per second per tenant"
     );
 }
 

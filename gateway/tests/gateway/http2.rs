@@ -96,7 +96,7 @@ impl Fixture {
                     .is_some_and(|last| last.in_flight == 0)
         };
         self.coordinator
-            .wait_for_reports("of their end", has_ended)
+            .wait_for_reports("all requests to complete", has_ended)
             .await[&1]
             .requests
     }
@@ -267,7 +267,7 @@ async fn rejects_requests_over_concurrency_limit() {
     let response = client.fetch(post("/churn"), "1").await;
     assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(response.headers[header::RETRY_AFTER], "1");
-    assert_eq!(response.json()["allowed"], "2 requests at once");
+    assert_eq!(response.json()["allowed"], "2 concurrent requests");
     fixture.replica.state.is_open.send_replace(true);
     read(waiting).await.unwrap().replica();
     client.fetch(post("/churn"), "1").await.replica();

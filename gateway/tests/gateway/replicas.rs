@@ -89,7 +89,7 @@ async fn rolling_update_under_load_fails_no_requests() {
         assert_eq!(
             old.iter().map(MockReplica::started).sum::<u64>(),
             started,
-            "nothing came late"
+            "old replicas should receive no more requests"
         );
         old = new;
     }
@@ -100,7 +100,7 @@ async fn rolling_update_under_load_fails_no_requests() {
         versions.map(|version| version.requests).sum::<u64>() >= completed
     };
     let sums = coordinator
-        .wait_for_reports("of every request", is_reported)
+        .wait_for_reports("all requests to be reported", is_reported)
         .await;
     assert_eq!(sums.values().map(|version| version.errors).sum::<u64>(), 0);
     old.iter_mut().for_each(MockReplica::kill);
@@ -134,13 +134,13 @@ async fn killed_replica_fails_only_its_in_flight_requests() {
         assert_eq!(
             response.status,
             StatusCode::BAD_GATEWAY,
-            "it may have been worked on"
+            "the request may have been processed"
         );
         assert!(
             response.json()["hint"]
                 .as_str()
                 .unwrap()
-                .contains("send it again only if")
+                .contains("retry only if")
         );
     }
     load.wait_for_responses(400).await;
@@ -236,7 +236,7 @@ async fn shadow_receives_its_share_without_delaying_clients() {
         shadow.map(|version| version.requests).sum::<u64>() == 5
     };
     let sums = coordinator
-        .wait_for_reports("of five copies", is_reported)
+        .wait_for_reports("five shadow requests", is_reported)
         .await;
     assert_eq!(sums[&1].requests, 11);
     assert_eq!(shadow.started(), 5);
@@ -315,7 +315,7 @@ async fn retries_post_only_if_replica_did_not_read_it() {
     assert_eq!(
         completed,
         good.started() - started,
-        "none was asked twice: {statuses:?}"
+        "no request should be sent twice: {statuses:?}"
     );
     assert_eq!(
         statuses.get(&502).copied().unwrap_or_default() + completed,
@@ -422,7 +422,7 @@ async fn request_waits_for_first_replica() {
     let caller = running.caller.clone();
     let first = tokio::spawn(async move { caller.post("/churn", "1").await });
     coordinator
-        .wait_for_reports("of the empty table", |reports| !reports.is_empty())
+        .wait_for_reports("the empty routing table", |reports| !reports.is_empty())
         .await;
     let replica = MockReplica::start(folder.path(), "new");
     coordinator.serve(&[(1, 100, &[&replica])]);
@@ -454,7 +454,7 @@ async fn idle_canary_is_probed_with_its_example() {
     ]);
     let _running = TestGateway::start(config(&coordinator)).await;
     let sums = coordinator
-        .wait_for_reports("of enough trials", |reports| {
+        .wait_for_reports("20 probes", |reports| {
             let versions = reports.iter().flat_map(|report| &report.versions);
             versions
                 .filter(|version| version.version == 2)
@@ -470,6 +470,6 @@ async fn idle_canary_is_probed_with_its_example() {
     }
     assert!(
         sums.get(&3).is_none_or(|version| version.requests == 0),
-        "it has no example"
+        "version 3 has no example input"
     );
 }

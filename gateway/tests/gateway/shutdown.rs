@@ -32,7 +32,7 @@ async fn shutdown_completes_and_reports_in_flight_requests() {
     assert_eq!(response.replica(), "a");
     ended.await.unwrap();
     let sums = coordinator
-        .wait_for_reports("of the last request", |reports| !reports.is_empty())
+        .wait_for_reports("the final traffic report", |reports| !reports.is_empty())
         .await;
     assert_eq!((sums[&1].requests, sums[&1].in_flight), (1, 0));
 }

@@ -112,13 +112,13 @@ async fn enforces_body_limit_for_fixed_length_and_chunked_bodies() {
             }
         }
     }
-    let sums = coordinator.wait_for_reports("of the requests", |reports| {
+    let sums = coordinator.wait_for_reports("a traffic report", |reports| {
         reports.iter().any(|report| !report.versions.is_empty())
     });
     assert_eq!(
         sums.await[&1].errors,
         0,
-        "what callers do wrong is no error of the model"
+        "client errors should not count against the model"
     );
 }
 

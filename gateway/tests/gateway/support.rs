@@ -156,7 +156,7 @@ impl MockCoordinator {
         let applied = applied.wait_for(|applied| *applied >= index);
         let waited = tokio::time::timeout(Duration::from_secs(60), applied).await;
         waited
-            .expect("the gateway asks for the next table")
+            .expect("the gateway should poll for the next table")
             .unwrap();
     }
 
@@ -173,7 +173,7 @@ impl MockCoordinator {
         )
         .await;
         let reports = waited
-            .unwrap_or_else(|_| panic!("never heard {what}"))
+            .unwrap_or_else(|_| panic!("timed out waiting for {what}"))
             .unwrap()
             .clone();
         let mut sums: HashMap<u64, VersionTraffic> = HashMap::new();
@@ -191,7 +191,8 @@ impl MockCoordinator {
     pub async fn wait_until_drained(&self, index: u64) -> HashMap<u64, VersionTraffic> {
         let settled =
             |reports: &[TrafficReport]| reports.last().is_some_and(|last| last.routes >= index);
-        self.wait_for_reports("of the newest table", settled).await
+        self.wait_for_reports("older routing tables to drain", settled)
+            .await
     }
 }
 
@@ -355,7 +356,9 @@ impl MockReplica {
             started.wait_for(|started| *started >= count),
         )
         .await;
-        waited.expect("enough requests come here").unwrap();
+        waited
+            .expect("timed out waiting for requests to reach the replica")
+            .unwrap();
     }
 
     pub fn started(&self) -> u64 {

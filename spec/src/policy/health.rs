@@ -192,13 +192,13 @@ impl HealthPolicy {
         let mut unknown = responses.keys().filter(|fault| !matches_known_fault(fault));
         // What an earlier version took stays until somebody removes it.
         if let Some(fault) = unknown.find(|fault| !current.responses.contains_key(*fault)) {
-            return Err(InvalidValue::new(format!("{fault:?} names no fault"))
+            return Err(InvalidValue::new(format!("unknown fault {fault:?}"))
                 .allowed(format!("{}, xid-N, or prefix*", FAULT_NAMES.join(", "))));
         }
         let parse = |(fault, response): (String, String)| match FaultResponse::parse(&response) {
             Some(response) => Ok((fault, response)),
             None => Err(InvalidValue::new(format!(
-                "{response:?} is nothing that is done about {fault}"
+                "invalid response {response:?} for fault {fault}"
             ))
             .allowed(FaultResponse::ALL.map(FaultResponse::as_str).join(", "))),
         };

@@ -65,9 +65,8 @@ impl Role {
     }
 
     pub(crate) fn from_wire(text: &str, allowed: &str) -> Result<Self, InvalidValue> {
-        Self::parse(text).ok_or_else(|| {
-            InvalidValue::new(format!("role {text:?} is not known")).allowed(allowed)
-        })
+        Self::parse(text)
+            .ok_or_else(|| InvalidValue::new(format!("unknown role {text:?}")).allowed(allowed))
     }
 }
 

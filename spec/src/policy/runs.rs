@@ -48,13 +48,13 @@ impl RunPolicy {
             .filter(|location| !is_template_location(location))
         {
             return Err((
-                format!("{location:?} is no place of templates"),
-                "an absolute path, or URL#COMMIT with https, ssh or file and all 40 digits of the commit".to_owned(),
+                format!("invalid template location {location:?}"),
+                "an absolute path, or URL#COMMIT with an https, ssh or file URL and a full 40-digit commit hash".to_owned(),
             ));
         }
         match self.time_limit_ms {
             Some(limit_ms) if !(1..=MAX_TIME_LIMIT_MS).contains(&limit_ms) => Err((
-                format!("a time limit of {limit_ms} ms for all runs is out of range"),
+                format!("default time limit of {limit_ms} ms is out of range"),
                 "more than 0 s, up to 365 d, or none".to_owned(),
             )),
             _ => Ok(()),

@@ -253,8 +253,7 @@ impl TagMode {
     fn from_wire(text: &str) -> Result<Self, InvalidValue> {
         let mut modes = [Self::Off, Self::Warn, Self::Enforce].into_iter();
         modes.find(|mode| mode.as_str() == text).ok_or_else(|| {
-            InvalidValue::new(format!("tag mode {text:?} is not known"))
-                .allowed("off, warn, enforce")
+            InvalidValue::new(format!("unknown tag mode {text:?}")).allowed("off, warn, enforce")
         })
     }
 }

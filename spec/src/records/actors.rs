@@ -43,8 +43,8 @@ mod tests {
     #[test]
     fn actors_compare_tenants_only_when_both_have_one() {
         let actor = |tenant: &str| {
-            let user = UserName::new("ana").expect("a name");
-            user_actor(&user, &TenantName::new(tenant).expect("a name"))
+            let user = UserName::new("ana").expect("valid user name");
+            user_actor(&user, &TenantName::new(tenant).expect("valid tenant name"))
         };
         assert_eq!(actor("nlp"), "user:ana@nlp");
         assert_eq!(tenant_of(&actor("nlp")), TenantName::new("nlp").ok());

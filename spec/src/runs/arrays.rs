@@ -105,7 +105,7 @@ impl FromStr for ArrayRequest {
         parse_array_request(text).ok_or_else(|| InvalidName {
             kind: "array",
             given: text.to_owned(),
-            allowed: "indexes, and how many at once: 0-99, 0-99%8, 1,3,7 or 0-10:2",
+            allowed: "indexes with an optional concurrency limit: 0-99, 0-99%8, 1,3,7 or 0-10:2",
         })
     }
 }
@@ -213,7 +213,7 @@ mod tests {
             ("0-9:4,100%0", vec![0, 4, 8, 100], Some(0)),
             ("5", vec![5], None),
         ] {
-            let request: ArrayRequest = text.parse().expect("an array");
+            let request: ArrayRequest = text.parse().expect("valid array syntax");
             let parsed: Vec<u32> = request.indexes.iter().flat_map(|r| r.indexes()).collect();
             let count: u64 = request.indexes.iter().map(|range| range.len()).sum();
             assert_eq!(

@@ -75,7 +75,7 @@ impl FromStr for Dependency {
             .ok_or_else(|| InvalidName {
                 kind: "dependency",
                 given: text.to_owned(),
-                allowed: "a run or an array, and how it must have ended: run-17, run-17:any, array-17:ok",
+                allowed: "a run or array id with an optional condition: run-17, run-17:any, array-17:ok",
             })
     }
 }
@@ -106,7 +106,7 @@ mod tests {
             ("array-17", "array-17:ok"),
             ("array-17:any", "array-17:any"),
         ] {
-            let dependency: Dependency = text.parse().expect("a dependency");
+            let dependency: Dependency = text.parse().expect("valid dependency");
             assert_eq!(dependency.to_string(), printed);
             assert_eq!(printed.parse(), Ok(dependency));
         }

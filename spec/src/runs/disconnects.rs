@@ -56,14 +56,14 @@ impl OnDisconnect {
                 for_ms: wait_ms.unwrap_or(Self::DEFAULT_WAIT_MS),
             }),
             ("fence" | "keep", Some(_)) => Err(InvalidValue::new(format!(
-                "a run that is to {} waits for no node",
+                "wait_ms cannot be used with disconnect mode {}",
                 wire.mode
             ))
-            .allowed("wait_ms with the mode wait alone")),
-            (other, _) => Err(InvalidValue::new(format!(
-                "{other:?} is nothing to do on a disconnect"
-            ))
-            .allowed("fence, keep, wait")),
+            .allowed("wait_ms only with mode wait")),
+            (other, _) => Err(
+                InvalidValue::new(format!("unknown disconnect mode {other:?}"))
+                    .allowed("fence, keep, wait"),
+            ),
         }
     }
 

@@ -118,9 +118,7 @@ fn is_digest(text: &str) -> bool {
 pub fn check_image(image: &str) -> Result<(), InvalidValue> {
     match ImageName::parse(image) {
         Some(_) => Ok(()),
-        None => {
-            Err(InvalidValue::new(format!("{image:?} is no name of an image")).allowed(EXAMPLE))
-        }
+        None => Err(InvalidValue::new(format!("invalid image name {image:?}")).allowed(EXAMPLE)),
     }
 }
 

@@ -111,13 +111,13 @@ impl LaunchOptions {
         };
         if !is_in_container {
             return Err((
-                "only a container has a /dev/shm of its own, and this run has no image".to_owned(),
+                "cannot set the /dev/shm size of a run without a container image".to_owned(),
                 "a shared memory size together with an image".to_owned(),
             ));
         }
         if !SHM_SIZES_MIB.contains(&size_mib) {
             return Err((
-                format!("{size_mib} MiB is no size for /dev/shm"),
+                format!("/dev/shm size of {size_mib} MiB is out of range"),
                 format!("{} to {} MiB", SHM_SIZES_MIB.start(), SHM_SIZES_MIB.end()),
             ));
         }
@@ -145,13 +145,13 @@ impl LaunchOptions {
         }
         if self.keep.len() > MAX_KEEP_PATHS {
             return invalid(
-                format!("{} paths to keep are too many", self.keep.len()),
+                format!("too many paths to keep: {}", self.keep.len()),
                 &format!("up to {MAX_KEEP_PATHS}; name their folder instead"),
             );
         }
         if self.checkpoint_every_ms.is_some() && self.checkpoint_dir.is_none() {
             return invalid(
-                "a checkpoint interval is given without a folder".to_owned(),
+                "a checkpoint interval requires a checkpoint folder".to_owned(),
                 "--checkpoint-every together with --checkpoint-dir",
             );
         }
@@ -171,13 +171,13 @@ impl LaunchOptions {
             .filter(|count| !(1..=MAX_RETAINED).contains(count))
         {
             return invalid(
-                format!("{count} checkpoints cannot be kept"),
+                format!("invalid number of checkpoints to keep: {count}"),
                 &format!("1 to {MAX_RETAINED}"),
             );
         }
         match &self.resume_from {
             Some(run) if run.parse::<RunId>().is_err() => invalid(
-                format!("{run:?} is not a run to resume from"),
+                format!("cannot resume from {run:?}: invalid run id"),
                 "an id such as run-17",
             ),
             _ => Ok(()),
@@ -200,12 +200,12 @@ impl LaunchOptions {
         let allowed = || format!("up to {MAX_CONSTRAINTS} of the form name==version");
         if self.constraints.len() > MAX_CONSTRAINTS {
             return Err((
-                format!("{} constraints are too many", self.constraints.len()),
+                format!("too many constraints: {}", self.constraints.len()),
                 allowed(),
             ));
         }
         if let Some(wrong) = self.constraints.iter().find(|pin| !is_pin(pin)) {
-            return Err((format!("{wrong:?} is not a constraint"), allowed()));
+            return Err((format!("invalid constraint {wrong:?}"), allowed()));
         }
         for (name, value) in &self.array_variables {
             if !ARRAY_VARIABLES.contains(&name.as_str())
@@ -213,7 +213,7 @@ impl LaunchOptions {
                 || value.contains('\0')
             {
                 return Err((
-                    format!("array variable {name:?} is not valid"),
+                    format!("invalid array variable {name:?}"),
                     format!(
                         "{}, each up to {MAX_VARIABLE_BYTES} bytes",
                         ARRAY_VARIABLES.join(", ")
@@ -246,7 +246,7 @@ impl LaunchOptions {
         };
         match for_agent.is_default() {
             true => String::new(),
-            false => serde_json::to_string(&for_agent).expect("numbers and text are JSON"),
+            false => serde_json::to_string(&for_agent).expect("launch options serialize to JSON"),
         }
     }
 
@@ -276,7 +276,7 @@ pub fn check_function_name(name: &str) -> Result<(), (String, String)> {
         return Ok(());
     }
     Err((
-        format!("{name:?} is not the name of a function"),
+        format!("invalid function name {name:?}"),
         format!("letters, digits and '_', up to {MAX_FUNCTION_NAME_BYTES} bytes"),
     ))
 }

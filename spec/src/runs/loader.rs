@@ -36,8 +36,9 @@ pub fn library_path<'a>(
         };
         if name != LIBRARY_PATH || !folders.iter().all(is_system_folder) {
             return Err(format!(
-                "{origin} sets {name}={value}, which programs outside the container would obey: of LD_… only \
-                 {LIBRARY_PATH} is allowed, with folders in {}; load such a library in the program itself",
+                "{origin} sets {name}={value}, which would affect programs outside the container: the only \
+                 LD_* variable allowed is {LIBRARY_PATH}, with folders in {}; load the library from your \
+                 program instead",
                 SYSTEM_LIBRARY_ROOTS.join(", ")
             ));
         }

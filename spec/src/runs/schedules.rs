@@ -55,7 +55,7 @@ pub struct DataTrigger {
 #[serde(rename_all = "snake_case")]
 #[allow(
     missing_docs,
-    reason = "without comments the API describes them as one list"
+    reason = "doc comments on variants would split the OpenAPI enum"
 )]
 pub enum Missed {
     Skip,
@@ -69,7 +69,7 @@ pub enum Missed {
 #[serde(rename_all = "snake_case")]
 #[allow(
     missing_docs,
-    reason = "without comments the API describes them as one list"
+    reason = "doc comments on variants would split the OpenAPI enum"
 )]
 pub enum Overlap {
     #[default]

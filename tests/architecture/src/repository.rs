@@ -9,7 +9,11 @@ use std::sync::LazyLock;
 pub fn root() -> PathBuf {
     let folder = std::env::var("CARGO_MANIFEST_DIR");
     let folder = Path::new(folder.as_deref().unwrap_or(env!("CARGO_MANIFEST_DIR")));
-    folder.ancestors().nth(2).expect("the root").to_owned()
+    folder
+        .ancestors()
+        .nth(2)
+        .expect("crate is two levels below the repository root")
+        .to_owned()
 }
 
 /// Runs a program in the repository root and returns its output. Spaces separate the arguments.
@@ -18,7 +22,7 @@ pub fn run(program: &str, arguments: &str) -> String {
     command.args(arguments.split(' ')).current_dir(root());
     let output = command.output().expect(program);
     assert!(output.status.success(), "{command:?}: {output:?}");
-    String::from_utf8(output.stdout).expect("UTF-8")
+    String::from_utf8(output.stdout).expect("output is valid UTF-8")
 }
 
 /// All files that git does not ignore, including new ones.

@@ -53,7 +53,8 @@ fn load() -> Vec<Crate> {
         env!("CARGO"),
         "metadata --frozen --no-deps --format-version=1",
     );
-    let metadata: Value = serde_json::from_str(&metadata).expect("JSON");
+    let metadata: Value =
+        serde_json::from_str(&metadata).expect("cargo metadata should print JSON");
     let root = text(&metadata["workspace_root"]);
     let relative = |path: &Value| text(path)[root.len() + 1..].to_owned();
     let dependency = |entry: &Value| Dependency {
@@ -75,9 +76,9 @@ fn load() -> Vec<Crate> {
 }
 
 fn text(value: &Value) -> &str {
-    value.as_str().expect("a string")
+    value.as_str().expect("expected a JSON string")
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().expect("an array").iter()
+    value.as_array().expect("expected a JSON array").iter()
 }

@@ -166,11 +166,11 @@ impl<'a> RankRequest<'a> {
             None => "process",
         };
         if !node.is_ready() {
-            Some("it is not ready")
+            Some("node is not ready")
         } else if Some(&node.description.pool) != self.pool {
-            Some("it is in another pool")
+            Some("node is in another pool")
         } else if !node.description.runtimes.contains(runtime) {
-            Some("it does not offer the runtime")
+            Some("node does not support the runtime")
         } else {
             None
         }

@@ -172,7 +172,7 @@ fn check_ranks(
             violations.push(Violation::WrongNode {
                 run: run.id,
                 node: name.clone(),
-                reason: "it does not exist",
+                reason: "node does not exist",
             });
             continue;
         };

@@ -181,16 +181,16 @@ fn migration_error(
     );
     let rank_milli = preemptor_request.devices() * preemptor_request.share_milli();
     let reason = if time_sharing::compare_across(state, preemptor, victim, now_us).is_none() {
-        "its pool moves no runs"
+        "the pool does not migrate runs"
     } else if !time_sharing::may_restart(state, victim) {
-        "it has no checkpoint"
+        "the victim has no checkpoint"
     } else if victim.spec.nodes > 1 || victim_request.total_milli() >= rank_milli {
-        "it is no smaller than a member of the other"
+        "the victim is not smaller than one rank of the preemptor"
     } else if !victim_request
         .fitting_nodes(state, allocations)
         .contains(&to)
     {
-        "it has no room where it is to go"
+        "the victim does not fit on the target node"
     } else {
         return None;
     };
@@ -211,14 +211,18 @@ fn permission_error<'a>(
 ) -> Option<String> {
     if preemptor.tenant == victim.tenant {
         if preemptor.spec.never_preempts {
-            return Some("its class stops nobody of its tenant".to_owned());
+            return Some("the priority class never preempts within its tenant".to_owned());
         }
         let (preemptor_priority, victim_priority) = (preemptor.spec.priority, victim.spec.priority);
         let may = preemptor_priority > victim_priority
             || preemptor_priority == victim_priority
                 && time_sharing::may_restart(state, victim)
                 && time_sharing::compare(state, preemptor, victim, now_us) == Some(Ordering::Less);
-        return (!may).then(|| format!("priority {preemptor_priority} against {victim_priority}"));
+        return (!may).then(|| {
+            format!(
+                "preemptor has priority {preemptor_priority}, victim has priority {victim_priority}"
+            )
+        });
     }
     let pool = preemptor.spec.pool.as_ref()?;
     let tree = QuotaTree::new(state.tenants(), pool, None);
@@ -292,12 +296,18 @@ fn permission_error<'a>(
             });
             match denied {
                 None if is_within => return None,
-                None => reason = Some(format!("{owner} is not within its own beside {by:?}")),
+                None => {
+                    reason = Some(format!(
+                        "{owner} would exceed its guarantee in a quota dimension other than {by:?}"
+                    ))
+                }
                 denied => reason = reason.or(denied),
             }
         }
     }
-    reason.or(Some("no model will do".to_owned()))
+    reason.or(Some(
+        "no acceptable GPU model permits the preemption".to_owned(),
+    ))
 }
 
 /// With all of its victims gone a claimant fits and stands, and without any one of them it does not.

@@ -282,14 +282,14 @@ impl<'a> QuotaTree<'a> {
             let usage_after = with_preemptors(name) + requested_milli;
             if usage_after > entry.quota_milli {
                 return Some(format!(
-                    "{name} would hold {usage_after} of {}",
+                    "{name} would use {usage_after} milli-GPUs, above its quota of {}",
                     entry.quota_milli
                 ));
             }
         }
         if !has_quota {
             return Some(format!(
-                "nothing is guaranteed to {owner} that {borrower} has no part in"
+                "{owner} has no guarantee that is not shared with {borrower}"
             ));
         }
         let mut has_entry = false;
@@ -300,7 +300,7 @@ impl<'a> QuotaTree<'a> {
             has_entry = true;
             if staying(name) <= entry.quota_milli {
                 return Some(format!(
-                    "{name} holds {} of {}",
+                    "{name} uses {} milli-GPUs, within its quota of {}",
                     staying(name),
                     entry.quota_milli
                 ));
@@ -312,6 +312,8 @@ impl<'a> QuotaTree<'a> {
         let common_ancestor = down.iter().position(|name| up.contains(name))?;
         let (at, entry) = self.nearest_entry(&down[common_ancestor..])?;
         let (left, held) = self.unassigned_quota(at, entry, staying);
-        (held <= left).then(|| format!("who has no line under {at} holds {held} of {left}"))
+        (held <= left).then(|| {
+            format!("tenants without a quota under {at} use only {held} of {left} milli-GPUs")
+        })
     }
 }

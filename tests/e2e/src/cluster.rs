@@ -134,7 +134,8 @@ impl Cluster {
         database: Option<String>,
         network: Option<VirtualNetwork>,
     ) -> Cluster {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("no folder: {error}"));
+        let folder = tempfile::tempdir()
+            .unwrap_or_else(|error| panic!("failed to create a temporary folder: {error}"));
         let mut cluster = Cluster {
             folder,
             binary: binary.to_owned(),
@@ -170,7 +171,10 @@ impl Cluster {
             mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&data);
             mount.status()
         });
-        assert!(mounted.is_ok_and(|status| status.success()), "no disk");
+        assert!(
+            mounted.is_ok_and(|status| status.success()),
+            "failed to mount tmpfs"
+        );
         (network.address(&format!("c{id}")), 7300).into()
     }
 
@@ -211,7 +215,7 @@ impl Cluster {
             address,
             child: Some(child),
         });
-        eventually("the newcomer votes", || {
+        eventually("the new coordinator is a voter", || {
             let entry = self.status_of(id)?;
             matches!(entry["state"].as_str()?, "voter" | "leader").then_some(())
         });
@@ -243,7 +247,7 @@ impl Cluster {
             .append(true)
             .open(self.folder.path().join(format!("{name}.log")))
             .and_then(|log| Ok((log.try_clone()?, log)));
-        let (out, err) = log.unwrap_or_else(|error| panic!("no log file: {error}"));
+        let (out, err) = log.unwrap_or_else(|error| panic!("failed to open the log file: {error}"));
         command
             .env("PLATFORM_LOG", "info")
             .stdin(Stdio::null())
@@ -338,13 +342,15 @@ impl Cluster {
     /// Waits until the leader hears a coordinator again, and it has what the others have.
     #[track_caller]
     pub fn wait_until_caught_up(&self, id: u64) {
-        eventually("it follows again", || self.is_caught_up(id).then_some(()));
+        eventually("the coordinator has caught up", || {
+            self.is_caught_up(id).then_some(())
+        });
     }
 
     /// Who leads.
     #[track_caller]
     pub fn leader(&self) -> u64 {
-        eventually("somebody leads", || self.status()?["leader"].as_u64())
+        eventually("a leader is elected", || self.status()?["leader"].as_u64())
     }
 
     /// `kill -9`.
@@ -383,14 +389,14 @@ impl Cluster {
     fn network(&self) -> &VirtualNetwork {
         self.network
             .as_ref()
-            .unwrap_or_else(|| panic!("its processes share a machine"))
+            .unwrap_or_else(|| panic!("the cluster has no network namespaces"))
     }
 
     /// Leaves so many MiB on the disk of a coordinator.
     #[track_caller]
     pub fn fill_disk(&self, id: u64, left_mib: u64) {
         let ballast = File::create(self.data(id).join("ballast"))
-            .unwrap_or_else(|error| panic!("no ballast: {error}"));
+            .unwrap_or_else(|error| panic!("failed to create the ballast file: {error}"));
         // The coordinator takes some of it meanwhile.
         eventually("the disk is filled", || {
             let free = rustix::fs::fstatvfs(&ballast).ok()?;
@@ -405,7 +411,7 @@ impl Cluster {
     #[track_caller]
     pub fn empty_disk(&self, id: u64) {
         fs::remove_file(self.data(id).join("ballast"))
-            .unwrap_or_else(|error| panic!("nothing fills the disk: {error}"));
+            .unwrap_or_else(|error| panic!("failed to remove the ballast file: {error}"));
     }
 
     /// Process id of a coordinator.
@@ -521,7 +527,10 @@ impl Cluster {
 
     /// Stops the agent of the node that joined as this one, from 1, as a service manager does.
     pub fn stop_agent(&mut self, number: usize) {
-        let mut child = self.agents[number - 1].child.take().expect("it runs");
+        let mut child = self.agents[number - 1]
+            .child
+            .take()
+            .expect("the agent should be running");
         crate::platform::signal(child.id(), rustix::process::Signal::TERM);
         assert!(child.wait().is_ok_and(|ended| ended.success()));
     }
@@ -590,7 +599,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             for number in 1..=self.coordinators.len() {
                 let name = format!("coordinator-{number}");
-                eprintln!("--- {name} said:\n{}", self.log(&name));
+                eprintln!("--- {name} log:\n{}", self.log(&name));
             }
         }
         for id in 1..=self.coordinators.len() as u64 {

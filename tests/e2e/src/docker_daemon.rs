@@ -19,7 +19,7 @@ pub fn path_with(programs: &Path) -> String {
     let python = PYTHON.get_or_init(|| {
         let script = "import os, sys; print(os.path.dirname(os.path.realpath(sys.executable)))";
         let output = Command::new("python3").args(["-c", script]).output();
-        let stdout = output.expect("Python").stdout;
+        let stdout = output.expect("failed to run python3").stdout;
         String::from_utf8_lossy(&stdout).trim().to_owned()
     });
     let inherited = std::env::var("PATH").unwrap_or_default();
@@ -113,7 +113,7 @@ impl DockerDaemon {
         programs: Option<PathBuf>,
         cdi_specs: Option<PathBuf>,
     ) -> DockerDaemon {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("failed to create a temporary folder");
         let mut daemon = DockerDaemon {
             folder,
             namespace,
@@ -171,8 +171,8 @@ impl DockerDaemon {
             .arg(path("pid"))
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        self.process = Some(command.spawn().expect("dockerd starts"));
-        eventually("the engine listens", || {
+        self.process = Some(command.spawn().expect("failed to start dockerd"));
+        eventually("dockerd accepts connections", || {
             UnixStream::connect(path("engine.sock")).ok().map(drop)
         });
     }
@@ -213,7 +213,7 @@ impl Drop for DockerDaemon {
                 .status();
             assert!(
                 std::thread::panicking() || removed.is_ok_and(|status| status.success()),
-                "containers are left over"
+                "failed to remove the remaining containers"
             );
         }
         self.stop();

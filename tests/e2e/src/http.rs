@@ -116,7 +116,7 @@ impl HttpClient {
 fn truncated(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,
-        format!("the answer was cut: {what}"),
+        format!("truncated response: {what}"),
     )
 }
 
@@ -124,14 +124,14 @@ fn parse(response: &[u8], head_only: bool) -> io::Result<HttpResponse> {
     let end = response
         .windows(4)
         .position(|four| four == b"\r\n\r\n")
-        .ok_or_else(|| truncated("no head"))?;
+        .ok_or_else(|| truncated("incomplete headers"))?;
     let head = String::from_utf8_lossy(&response[..end]);
     let mut lines = head.split("\r\n");
     let status: u16 = lines
         .next()
         .and_then(|line| line.split(' ').nth(1))
         .and_then(|text| text.parse().ok())
-        .ok_or_else(|| truncated("no status"))?;
+        .ok_or_else(|| truncated("missing status code"))?;
     let header = |wanted: &str| {
         head.split("\r\n").skip(1).find_map(|line| {
             let (name, value) = line.split_once(':')?;
@@ -146,7 +146,7 @@ fn parse(response: &[u8], head_only: bool) -> io::Result<HttpResponse> {
         decode_chunked(rest)?
     } else if let Some(length) = header("content-length").and_then(|text| text.parse().ok()) {
         rest.get(..length)
-            .ok_or_else(|| truncated("body shorter than promised"))?
+            .ok_or_else(|| truncated("body shorter than Content-Length"))?
             .to_vec()
     } else {
         rest.to_vec()

@@ -104,7 +104,7 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
     }
     for zone in zones.values() {
         let Some(written) = zone.written else {
-            return Err(format!("{} was read, and nobody wrote it", zone.value));
+            return Err(format!("{} was read but never written", zone.value));
         };
         if zone.first_end < written.start_ns {
             return Err(format!("{} was read before it was written", zone.value));
@@ -118,7 +118,7 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
     for pair in forward.windows(2) {
         if pair[1].first_end < pair[0].last_begin {
             let (one, other) = (pair[0].value, pair[1].value);
-            return Err(format!("{one} was still read after {other} had been known"));
+            return Err(format!("stale read of {one} after {other} was observed"));
         }
     }
     for zone in backward {
@@ -127,7 +127,9 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
         if let Some(enclosing) = enclosing.filter(|enclosing| zone.first_end < enclosing.last_begin)
         {
             let (one, other) = (zone.value, enclosing.value);
-            return Err(format!("{one} was written while {other} stood"));
+            return Err(format!(
+                "{one} was written while {other} must have been current"
+            ));
         }
     }
     Ok(())
@@ -212,7 +214,7 @@ mod tests {
         }
         assert!(
             (300..2_700).contains(&linearizable),
-            "{linearizable} of 3,000"
+            "{linearizable} of 3,000 histories are linearizable"
         );
     }
 }

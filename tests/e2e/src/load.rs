@@ -102,13 +102,13 @@ impl Load {
 
     /// Waits until several more writes of each writer are refused.
     pub async fn wait_for_rejections(&self) {
-        self.wait_for_progress("refused", |stats| stats.rejected.load(Ordering::SeqCst))
+        self.wait_for_progress("rejected", |stats| stats.rejected.load(Ordering::SeqCst))
             .await;
     }
 
     /// Waits until each writer has had several more answers of whatever kind, or has ended.
     pub async fn wait_for_responses(&self) {
-        self.wait_for_progress("answered", |stats| match stats.failed.get() {
+        self.wait_for_progress("completed", |stats| match stats.failed.get() {
             Some(_) => u64::MAX,
             None => {
                 stats.acknowledged.load(Ordering::SeqCst) + stats.rejected.load(Ordering::SeqCst)
@@ -124,7 +124,7 @@ impl Load {
         while !counts().into_iter().zip(&before).all(has_more) {
             assert!(
                 started.elapsed() < TIMEOUT,
-                "{what}: {before:?}, now {:?}; {:?}",
+                "timed out waiting for {what} writes: before {before:?}, now {:?}; failures: {:?}",
                 counts(),
                 self.failures()
             );

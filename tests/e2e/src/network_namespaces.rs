@@ -58,7 +58,7 @@ impl VirtualNetwork {
     /// Where a machine is reached by the others.
     pub fn address(&self, name: &str) -> Ipv4Addr {
         let position = self.names.iter().position(|known| known == name);
-        let position = position.unwrap_or_else(|| panic!("no machine {name}"));
+        let position = position.unwrap_or_else(|| panic!("unknown host {name}"));
         Ipv4Addr::new(10, 0, 0, position as u8 + 1)
     }
 

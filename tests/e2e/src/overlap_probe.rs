@@ -53,15 +53,18 @@ impl OverlapProbe {
     #[track_caller]
     pub fn wait_for_attempt(&self, platform: &Platform, number: u32) {
         let line = number.to_string();
-        eventually(&format!("attempt {number} of {} lives", self.id), || {
-            let run = platform.run(&self.id);
-            assert_ne!(
-                run["exit_code"], OVERLAP_EXIT_CODE,
-                "two attempts lived at once"
-            );
-            let holders = fs::read_to_string(&self.holders).ok()?;
-            (holders.lines().last() == Some(&line)).then_some(())
-        });
+        eventually(
+            &format!("attempt {number} of {} is running", self.id),
+            || {
+                let run = platform.run(&self.id);
+                assert_ne!(
+                    run["exit_code"], OVERLAP_EXIT_CODE,
+                    "two attempts overlapped"
+                );
+                let holders = fs::read_to_string(&self.holders).ok()?;
+                (holders.lines().last() == Some(&line)).then_some(())
+            },
+        );
     }
 
     /// The attempts that have had the lock so far.
@@ -76,7 +79,7 @@ impl OverlapProbe {
             let folder = format!("attempts/{}-{attempt}-0", self.id);
             let path = node.join(folder).join(file);
             // An attempt may have its lock before its start is written down.
-            eventually(&format!("{} has a time", path.display()), || {
+            eventually(&format!("{} contains a timestamp", path.display()), || {
                 let record: Value = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
                 record["at_us"].as_f64()
             })

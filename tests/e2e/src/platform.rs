@@ -112,7 +112,7 @@ impl Platform {
         let folder = tempfile::Builder::new()
             .prefix("platform-e2e-")
             .tempdir()
-            .unwrap_or_else(|error| panic!("no temporary folder: {error}"));
+            .unwrap_or_else(|error| panic!("failed to create a temporary folder: {error}"));
         let platform = Platform {
             folder,
             options,
@@ -121,7 +121,7 @@ impl Platform {
             token: String::new(),
         };
         fs::create_dir(platform.work_folder())
-            .unwrap_or_else(|error| panic!("no empty folder: {error}"));
+            .unwrap_or_else(|error| panic!("failed to create the working folder: {error}"));
         platform
     }
 
@@ -153,13 +153,13 @@ impl Platform {
 
     /// Starts the process and does not wait for it. The second time it takes the same port.
     pub fn launch(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
+        assert!(self.child.is_none(), "the platform is already running");
         let log = File::options()
             .create(true)
             .append(true)
             .open(self.folder.path().join("up.log"))
             .and_then(|out| Ok((out.try_clone()?, out)));
-        let (out, err) = log.unwrap_or_else(|error| panic!("no log file: {error}"));
+        let (out, err) = log.unwrap_or_else(|error| panic!("failed to open the log file: {error}"));
         let mut command = self.command(&["up"]);
         let address = self.address.unwrap_or_else(free_address);
         command.args(["--listen", &address.to_string()]);
@@ -187,13 +187,13 @@ impl Platform {
     /// Waits until it answers and its node is connected.
     #[track_caller]
     pub fn wait_until_ready(&mut self) {
-        eventually("the platform answers", || {
+        eventually("the platform is ready", || {
             if let Some(status) = self
                 .child
                 .as_mut()
                 .and_then(|child| child.try_wait().ok().flatten())
             {
-                panic!("`platform up` ended with {status}: {}", self.log());
+                panic!("`platform up` exited with {status}: {}", self.log());
             }
             self.load_client_config();
             let http = HttpClient {
@@ -233,11 +233,11 @@ impl Platform {
         let mut child = self
             .child
             .take()
-            .unwrap_or_else(|| panic!("it does not run"));
+            .unwrap_or_else(|| panic!("the platform is not running"));
         signal(child.id(), with);
         child
             .wait()
-            .unwrap_or_else(|error| panic!("cannot wait: {error}"))
+            .unwrap_or_else(|error| panic!("failed to wait for the platform: {error}"))
     }
 
     /// `kill -9` and up again, ready.
@@ -260,7 +260,9 @@ impl Platform {
     /// HTTP as the local administrator.
     pub fn http(&self) -> HttpClient {
         HttpClient {
-            address: self.address.unwrap_or_else(|| panic!("it was never ready")),
+            address: self
+                .address
+                .unwrap_or_else(|| panic!("the platform has not been started")),
             token: Some(self.token.clone()),
         }
     }
@@ -322,7 +324,7 @@ impl Platform {
     pub fn submit(&self, key: &str, spec: &Value) -> String {
         let body = serde_json::json!({ "spec": spec });
         let reply = self.http().send_json("POST", "/v1/runs", key, &body);
-        let reply = reply.unwrap_or_else(|error| panic!("submit: {error}"));
+        let reply = reply.unwrap_or_else(|error| panic!("failed to submit: {error}"));
         let response = reply.expect_ok();
         response["run"]["id"]
             .as_str()
@@ -354,7 +356,7 @@ impl Platform {
         }));
         found.unwrap_or_else(|_| {
             panic!(
-                "{id} never was one of {states:?}; last: {last:#}\n{}",
+                "{id} did not reach any of {states:?}; last response: {last:#}\n{}",
                 self.log()
             )
         })
@@ -370,7 +372,7 @@ impl Platform {
 impl Drop for Platform {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("--- platform up said:\n{}", self.log());
+            eprintln!("--- platform up log:\n{}", self.log());
         }
         self.kill();
         kill_processes_using(self.folder.path());

@@ -7,7 +7,7 @@ use tokio::net::TcpSocket;
 /// An address that the kernel gives to nobody else for as long as this process lives. A server can listen on it if it
 /// sets `SO_REUSEADDR`, as servers do; until then connections are refused.
 pub fn free_address() -> SocketAddr {
-    reserve().unwrap_or_else(|error| panic!("no free port: {error}"))
+    reserve().unwrap_or_else(|error| panic!("failed to reserve a port: {error}"))
 }
 
 /// A socket that is bound and never listens. A listener that is closed again would not do: its port can be handed out

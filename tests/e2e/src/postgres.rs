@@ -79,11 +79,11 @@ impl Postgres {
 
     /// A server with its files below `parent`. Call [`Self::require`] first.
     pub fn start_in(parent: &Path) -> Postgres {
-        let programs = programs().expect("PostgreSQL is installed");
+        let programs = programs().expect("PostgreSQL should be installed");
         let folder = tempfile::Builder::new()
             .prefix("platform-postgres-")
             .tempdir_in(parent)
-            .unwrap_or_else(|error| panic!("no temporary folder: {error}"))
+            .unwrap_or_else(|error| panic!("failed to create a temporary folder: {error}"))
             .keep();
         let user = unprivileged(&folder);
         if let Some((user, group)) = user {
@@ -163,14 +163,16 @@ impl Postgres {
     /// Starts it again, and waits until it answers.
     pub fn resume(&self) {
         self.send_command("start");
-        eventually("PostgreSQL answers", || self.is_ready().then_some(()));
+        eventually("PostgreSQL accepts connections", || {
+            self.is_ready().then_some(())
+        });
     }
 
     fn send_command(&self, command: &str) {
         let mut control = self.control.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(control) = control.as_mut() {
             writeln!(control, "{command}")
-                .unwrap_or_else(|error| panic!("the keeper is gone: {error}"));
+                .unwrap_or_else(|error| panic!("failed to write to the supervisor: {error}"));
         }
     }
 

@@ -40,10 +40,10 @@ impl Proxy {
     /// In front of this address. Each piece is delayed by up to so much, as the seed says.
     pub fn start(target: SocketAddr, random: Random, max_delay: Duration) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0")
-            .unwrap_or_else(|error| panic!("no port for a proxy: {error}"));
+            .unwrap_or_else(|error| panic!("failed to bind the proxy: {error}"));
         let address = listener
             .local_addr()
-            .unwrap_or_else(|error| panic!("no address of a proxy: {error}"));
+            .unwrap_or_else(|error| panic!("failed to get the proxy's address: {error}"));
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
                 blocked: None,

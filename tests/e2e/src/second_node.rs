@@ -41,7 +41,10 @@ impl SecondNode {
     /// With a wall clock that is off by as many seconds as stand in this file.
     pub fn join_with_clock(platform: &Platform, pool: &str, offset_file: &Path) -> SecondNode {
         let library = binary().with_file_name("libfake_clock.so");
-        assert!(library.exists(), "cargo build --workspace --lib");
+        assert!(
+            library.exists(),
+            "libfake_clock.so not found: run `cargo build --workspace --lib`"
+        );
         Self::start("node-2", platform, &platform.url(), pool, |command| {
             command
                 .env("LD_PRELOAD", library)

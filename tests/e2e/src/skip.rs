@@ -1,7 +1,7 @@
 //! Reports skipped tests. Rust's test harness counts a test that returns early as passed, so
 //! `scripts/test_summary.py` counts these lines instead.
 //!
-//! A test may skip only on a precondition that it checks without running the product; see [`crate::host`].
+//! A test may skip only on a precondition that it checks without running the product; see [`crate::preconditions`].
 //! Reasons are fixed strings, because CI compares them with a list.
 
 use std::cell::Cell;
@@ -26,7 +26,10 @@ pub fn skip_part(part: &str, reason: &str) {
 /// The full name of the current test. The harness gives it to the test's thread.
 pub fn test_name() -> String {
     let thread = std::thread::current();
-    thread.name().expect("a test's own thread").to_owned()
+    thread
+        .name()
+        .expect("must be called on the test's thread")
+        .to_owned()
 }
 
 fn report(what: &str, reason: &str) {
@@ -34,5 +37,5 @@ fn report(what: &str, reason: &str) {
     // the lines of parallel tests apart.
     let line = format!("\nskipped: {what} ({reason})\n");
     let written = std::io::stderr().write_all(line.as_bytes());
-    written.expect("stderr is writable");
+    written.expect("failed to write to stderr");
 }

@@ -23,7 +23,8 @@ pub fn small_disk(size_mib: u32) -> Option<PathBuf> {
     if let Some(folder) = std::env::var_os(MOUNT_POINT_ENV) {
         return Some(folder.into());
     }
-    let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("no folder: {error}"));
+    let folder = tempfile::tempdir()
+        .unwrap_or_else(|error| panic!("failed to create a temporary folder: {error}"));
     if finish(with_disk(folder.path(), size_mib).arg("true")).code != 0 {
         skip("no mount namespaces");
         return None;
@@ -39,7 +40,8 @@ pub fn small_disk(size_mib: u32) -> Option<PathBuf> {
 /// The test failed there, or it skipped: check all preconditions before calling this.
 #[track_caller]
 pub fn rerun(wrapper: &mut Command) {
-    let program = std::env::current_exe().unwrap_or_else(|error| panic!("no program: {error}"));
+    let program = std::env::current_exe()
+        .unwrap_or_else(|error| panic!("failed to locate the test binary: {error}"));
     let test = test_name();
     let output = finish(wrapper.arg(program).args(["--exact", &test, "--nocapture"]));
     // With a name that no test has, nothing would run and the process would succeed.
@@ -58,7 +60,8 @@ impl ReadOnly {
             finish(Command::new("mount").args(options).arg(from).arg(to)).expect(0);
         };
         // Prepared elsewhere: a mount cannot become read-only while a file on it is open for writing.
-        let staging = tempfile::tempdir().unwrap_or_else(|error| panic!("no folder: {error}"));
+        let staging = tempfile::tempdir()
+            .unwrap_or_else(|error| panic!("failed to create a temporary folder: {error}"));
         mount(&["--bind"], folder, staging.path());
         mount(&["-o", "remount,bind,ro"], folder, staging.path());
         mount(&["--move"], staging.path(), folder);

@@ -28,7 +28,7 @@ pub fn eventually_within<T>(
         }
         assert!(
             started.elapsed() < timeout,
-            "waited {timeout:?} in vain: {what}"
+            "timed out after {timeout:?} waiting until: {what}"
         );
         // Asking often starts a process: it takes a fifth of the time at the most, and leaves the rest to what is awaited.
         std::thread::sleep(POLL_INTERVAL.max(poll_started.elapsed() * 4));

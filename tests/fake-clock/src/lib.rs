@@ -2,10 +2,7 @@
 //! says of the time of day by as many seconds as stand in the file that `FAKE_CLOCK` names. Other clocks are the
 //! kernel's, as they are when somebody sets a machine's.
 
-#![allow(
-    unsafe_code,
-    reason = "it stands in place of a function of the C library"
-)]
+#![allow(unsafe_code, reason = "overrides a libc function")]
 
 use std::ffi::c_int;
 

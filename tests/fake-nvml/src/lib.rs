@@ -9,7 +9,7 @@
 //! Deliberately lacks everything that the agent does not call: a symbol that is missing here is missing in the
 //! test, too.
 
-#![allow(unsafe_code, reason = "it is a C library")]
+#![allow(unsafe_code, reason = "exports a C ABI")]
 
 mod calls;
 mod instance;
@@ -117,7 +117,7 @@ fn find_built_library() -> io::Result<PathBuf> {
     candidates.find(|path| path.exists()).ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::NotFound,
-            "libfake_nvml.so is not beside this program: cargo build --workspace --lib",
+            "libfake_nvml.so not found next to this executable; run `cargo build --workspace --lib`",
         )
     })
 }

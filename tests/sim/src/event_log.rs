@@ -17,7 +17,7 @@ impl World {
             SimEvent::AgentStart(machine) => format!("the agent of node-{machine} starts"),
             SimEvent::Exit { key, exit, .. } => {
                 // Also of a process that was stopped before.
-                format!("{key} comes to its end: {exit:?}")
+                format!("{key} exits: {exit:?}")
             }
             SimEvent::ToCoordinator(session, message) => {
                 let endpoint = self.sessions.get(session)?;
@@ -26,7 +26,7 @@ impl World {
                     AgentMessage::Heartbeat { .. } => return None,
                     AgentMessage::Hello { held, .. } => {
                         let held = format_reports(held);
-                        format!("node-{node} says hello to member {member}, holding {held}")
+                        format!("node-{node} sends hello to member {member}, holding {held}")
                     }
                     AgentMessage::Report { sequence, members } => {
                         let items = format_reports(members);
@@ -39,14 +39,15 @@ impl World {
                 match message {
                     CoordinatorMessage::LeaseRenewed { .. } => return None,
                     CoordinatorMessage::Welcome { session_epoch } => {
-                        format!("node-{node} is welcome, epoch {session_epoch}")
+                        format!("node-{node} receives welcome, epoch {session_epoch}")
                     }
                     CoordinatorMessage::Acknowledged(sequence) => {
-                        format!("node-{node} hears that report {sequence} is recorded")
+                        format!("node-{node} receives ack for report {sequence}")
                     }
-                    CoordinatorMessage::Desired(desired) => {
-                        format!("node-{node} is told {}", format_desired(desired))
-                    }
+                    CoordinatorMessage::Desired(desired) => format!(
+                        "node-{node} receives desired state: {}",
+                        format_desired(desired)
+                    ),
                 }
             }
             SimEvent::Call {
@@ -60,7 +61,7 @@ impl World {
                     .map_or("a read".to_owned(), format_command);
                 let member = self.members[*member].id;
                 format!(
-                    "member {member} is asked (call {call}.{}): {summary}",
+                    "member {member} receives call {call}.{}: {summary}",
                     request.attempt
                 )
             }
@@ -70,17 +71,21 @@ impl World {
                 response,
             } => {
                 let response = match response {
-                    Response::NotApplied { leader: None } => "not done, nobody leads".to_owned(),
+                    Response::NotApplied { leader: None } => {
+                        "not applied, no known leader".to_owned()
+                    }
                     Response::NotApplied {
                         leader: Some(leader),
-                    } => format!("not done, member {leader} leads"),
-                    Response::Unknown => "perhaps done".to_owned(),
-                    Response::Applied(events) => format!("done: {events:?}"),
+                    } => format!("not applied, leader is member {leader}"),
+                    Response::Unknown => "outcome unknown".to_owned(),
+                    Response::Applied(events) => format!("applied: {events:?}"),
                 };
-                format!("call {call}.{attempt} is answered: {response}")
+                format!("response to call {call}.{attempt}: {response}")
             }
-            SimEvent::RepairFault(fault) => format!("over: {}", self.describe_fault(*fault)),
-            SimEvent::Heal => "all faults are over".to_owned(),
+            SimEvent::RepairFault(fault) => {
+                format!("fault repaired: {}", self.describe_fault(*fault))
+            }
+            SimEvent::Heal => "all faults repaired".to_owned(),
             SimEvent::Member(..)
             | SimEvent::Machine(..)
             | SimEvent::RequestTimeout { .. }
@@ -129,10 +134,10 @@ fn format_desired(desired: &wire::Desired) -> String {
         )
     });
     let retired = desired.retire.iter();
-    let retired = retired.map(|key| format!("forget {}", format_key(Some(key))));
+    let retired = retired.map(|key| format!("retire {}", format_key(Some(key))));
     let summary = list(items.chain(retired).collect());
     if desired.full {
-        format!("all that it should run: {summary}")
+        format!("full sync: {summary}")
     } else {
         summary
     }
@@ -148,7 +153,7 @@ fn list(parts: Vec<String>) -> String {
 fn format_command(command: &Command) -> String {
     match command {
         Command::Submit(commands::Submit { spec, tenant, .. }) => format!(
-            "submit for {tenant}: {} nodes with {:?} GPUs or {:?} thousandths, {} retries",
+            "submit for {tenant}: {} nodes with {:?} GPUs or {:?} milli-GPUs, {} retries",
             spec.nodes, spec.gpus, spec.gpu_share_milli, spec.retries
         ),
         other => format!("{other:?}"),

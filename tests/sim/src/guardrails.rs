@@ -73,7 +73,8 @@ impl Guardrails {
                 continue;
             }
             if let Some(budget) = self.exhausted_budgets.get(tenant) {
-                let checked_tenants = format!("{id} of {tenant} starts, though {budget} is spent");
+                let checked_tenants =
+                    format!("{id} of {tenant} started although budget {budget} is exhausted");
                 return Some(("I13", checked_tenants));
             }
             let Some(quota_entry) = self.quotas.get(tenant) else {
@@ -86,8 +87,9 @@ impl Guardrails {
                 .limit_milli
                 .is_some_and(|limit| used_milli > limit)
             {
-                let checked_tenants =
-                    format!("{tenant} holds {used_milli} with {id}, past {quota_entry:?}");
+                let checked_tenants = format!(
+                    "{id} raises the usage of {tenant} to {used_milli} milli-GPUs, above the limit in {quota_entry:?}"
+                );
                 return Some(("I9", checked_tenants));
             }
             if quota_entry
@@ -96,7 +98,7 @@ impl Guardrails {
                 && attempt.borrowed_milli == 0
             {
                 let checked_tenants =
-                    format!("{id} of {tenant} borrows, and nobody has written it down");
+                    format!("{id} of {tenant} exceeds the quota but is not recorded as borrowing");
                 return Some(("I9", checked_tenants));
             }
         }

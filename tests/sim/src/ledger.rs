@@ -38,7 +38,7 @@ impl Ledger {
                 self.record_violation(
                     "I7",
                     format!(
-                        "record {} came after {}",
+                        "sequence gap: record {} follows {}",
                         record.sequence, self.last_sequence
                     ),
                 );
@@ -64,7 +64,7 @@ impl Ledger {
                 if entry.previous != self.audit_head || entry.hash != entry.expected_hash() {
                     self.record_violation(
                         "I10",
-                        format!("audit entry {} does not follow", entry.sequence),
+                        format!("audit entry {} breaks the hash chain", entry.sequence),
                     );
                 }
                 self.audit_head.clone_from(&entry.hash);

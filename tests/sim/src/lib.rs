@@ -44,7 +44,7 @@ pub fn simulate(seed: u64, planted: Option<Defect>, is_logged: bool) -> Outcome 
             .downcast_ref::<String>()
             .map(String::as_str)
             .or_else(|| panic.downcast_ref::<&str>().copied());
-        let message = payload.unwrap_or("without a word").to_owned();
+        let message = payload.unwrap_or("no panic message").to_owned();
         world
             .oracle
             .record_violation(world.now_us, "panic", message);

@@ -106,7 +106,7 @@ impl Oracle {
                 return self.record_violation(
                     at_us,
                     "I5",
-                    format!("entry {next} is applied and not kept"),
+                    format!("entry {next} was applied but not persisted"),
                 );
             };
             self.applied_index = next;
@@ -151,14 +151,14 @@ impl Oracle {
         });
         if let Some(applied) = differs {
             let message = format!(
-                "member {member} makes {:?} of log index {}, another {:?}",
+                "member {member} produced {:?} at log index {}, expected {:?}",
                 applied.events, applied.index, self.history[&applied.index]
             );
             self.record_violation(at_us, "I11", message);
         }
         let committed = self.digests.get(&index);
         if committed.is_some_and(|digest| *digest != state.digest()) {
-            let message = format!("member {member} has another state at log index {index}");
+            let message = format!("state of member {member} diverged at log index {index}");
             self.record_violation(at_us, "I11", message);
         }
     }
@@ -188,7 +188,8 @@ impl Oracle {
             {
                 let before = self.run_by_call.insert(call.join("-"), *run);
                 if let Some(before) = before.filter(|before| before != run) {
-                    let message = format!("{key} gives {run}, and has given {before} before");
+                    let message =
+                        format!("{key} created {run}, but the same call already created {before}");
                     self.record_violation(at_us, "I5", message);
                 }
             }
@@ -204,7 +205,10 @@ impl Oracle {
             Command::Report(_) => "I4",
             _ => "I2",
         };
-        let message = format!("{} has freed what {key} runs on", command.action());
+        let message = format!(
+            "{} freed the resources of {key}, which is still running",
+            command.action()
+        );
         self.record_violation(at_us, invariant, message);
     }
 
@@ -226,11 +230,15 @@ impl Oracle {
     ) {
         let mut others = self.live.keys().filter(|other| other.run == key.run);
         if let Some(other) = others.find(|other| **other == key || other.attempt != key.attempt) {
-            let message = format!("{key} begins while {other} lives");
+            let message = format!("{key} started while {other} is still running");
             self.record_violation(at_us, "I3", message);
         }
         if self.is_free(key) {
-            self.record_violation(at_us, "I2", format!("{key} begins where all is free"));
+            self.record_violation(
+                at_us,
+                "I2",
+                format!("{key} started after its resources were freed"),
+            );
         }
         self.live.insert(key, (node, devices.clone()));
         for device in devices {
@@ -242,7 +250,7 @@ impl Oracle {
                 .sum();
             if shares_milli > 1000 {
                 let message = format!(
-                    "{shares_milli} thousandths of GPU {} of node {node} are in use since {key} begins",
+                    "{shares_milli} milli-GPUs in use on GPU {} of node {node} after {key} started",
                     device.index
                 );
                 self.record_violation(at_us, "I1", message);
@@ -259,12 +267,12 @@ impl Oracle {
     pub fn record_acknowledgement(&mut self, at_us: u64, submit: &str, run: RunId) {
         let before = self.acknowledged.insert(submit.to_owned(), run);
         if let Some(before) = before.filter(|before| *before != run) {
-            let message = format!("{submit} has given {before} and {run}");
+            let message = format!("{submit} was acknowledged as both {before} and {run}");
             self.record_violation(at_us, "I5", message);
         }
         let before = self.keys.insert(run, submit.to_owned());
         if let Some(before) = before.filter(|before| before != submit) {
-            let message = format!("{run} was given to {before} and {submit}");
+            let message = format!("{run} was acknowledged for both {before} and {submit}");
             self.record_violation(at_us, "I5", message);
         }
     }
@@ -277,7 +285,7 @@ impl Oracle {
     /// Why a run has not ended, for whoever looks into it.
     pub fn explain_unfinished(&self, run: RunId) -> String {
         let Some(alive) = self.reference.runs().get(&run) else {
-            return format!("{run} is not known");
+            return format!("{run} not found");
         };
         let waiting = explain(&self.reference, alive);
         let attempt = alive.last_attempt();
@@ -303,7 +311,7 @@ impl Oracle {
             .acknowledged_runs()
             .find(|run| !self.reference.runs().contains_key(run));
         if let Some(run) = lost {
-            let message = format!("{run} was acknowledged and is not there");
+            let message = format!("acknowledged run {run} is missing");
             self.record_violation(at_us, "I5", message);
         }
         if let Some((invariant, message)) = &ledger.violation {

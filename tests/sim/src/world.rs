@@ -270,7 +270,7 @@ impl World {
             })
         });
         format!(
-            "{calls} calls are open, {} records wait for the books, members are {:?} and how far behind",
+            "{calls} calls pending, {} outbox records not exported, member status and lag: {:?}",
             self.oracle.reference.outbox().len(),
             members.collect::<Vec<_>>()
         )

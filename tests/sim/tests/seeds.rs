@@ -32,7 +32,7 @@ fn assert_invariants_hold(seeds: u64) {
         println!("{line}");
     }
     panic!(
-        "seed {seed}: {:?}\nsee it again with: cargo run --bin platform-simulator -- --seed {seed}",
+        "seed {seed}: {:?}\nreproduce with: cargo run --bin platform-simulator -- --seed {seed}",
         failed.violation
     );
 }

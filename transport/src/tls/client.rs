@@ -86,7 +86,7 @@ impl TrustPolicy for PinnedCa {
             .find(|certificate| fingerprint(certificate) == self.fingerprint)
             .ok_or_else(|| {
                 Error::General(
-                    "the server belongs to another cluster: its authority has another fingerprint"
+                    "the server belongs to another cluster: its CA fingerprint does not match"
                         .to_owned(),
                 )
             })?;

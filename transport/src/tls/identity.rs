@@ -128,15 +128,16 @@ impl std::fmt::Debug for Certificate {
 impl Certificate {
     fn parse(&self) -> Result<Arc<CertifiedKey>, TransportError> {
         let chain = CertificateDer::pem_slice_iter(self.chain.as_bytes());
-        let chain = chain
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| TransportError::Malformed(format!("not a certificate: {error}")))?;
+        let chain = chain.collect::<Result<Vec<_>, _>>().map_err(|error| {
+            TransportError::Malformed(format!("invalid PEM certificate: {error}"))
+        })?;
         if chain.is_empty() {
-            let reason = "not a certificate: the file has none";
+            let reason = "invalid PEM certificate: the file contains no certificates";
             return Err(TransportError::Malformed(reason.to_owned()));
         }
-        let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes())
-            .map_err(|error| TransportError::Malformed(format!("not a key: {error}")))?;
+        let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes()).map_err(|error| {
+            TransportError::Malformed(format!("invalid PEM private key: {error}"))
+        })?;
         Ok(Arc::new(CertifiedKey::from_der(chain, key, &provider())?))
     }
 }
@@ -168,7 +169,7 @@ pub fn public_server_config(certificate: &Certificate) -> Result<ServerConfig, T
 /// The certificate of a PEM file with one.
 pub(crate) fn parse_certificate(pem: &str) -> Result<CertificateDer<'static>, TransportError> {
     CertificateDer::from_pem_slice(pem.as_bytes())
-        .map_err(|error| TransportError::Malformed(format!("not a certificate: {error}")))
+        .map_err(|error| TransportError::Malformed(format!("invalid PEM certificate: {error}")))
 }
 
 /// The authority goes along, so that a newcomer who knows its fingerprint alone can check the chain.
@@ -178,7 +179,7 @@ fn certified_key(
     key_pem: &str,
 ) -> Result<Arc<CertifiedKey>, TransportError> {
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
-        .map_err(|error| TransportError::Malformed(format!("not a key: {error}")))?;
+        .map_err(|error| TransportError::Malformed(format!("invalid PEM private key: {error}")))?;
     let chain = vec![parse_certificate(certificate_pem)?, ca.clone()];
     Ok(Arc::new(CertifiedKey::from_der(chain, key, &provider())?))
 }

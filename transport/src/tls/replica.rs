@@ -21,7 +21,7 @@ pub(crate) const REPLICA_WILDCARD: &str = "*.replica.platform.internal";
 /// It cannot stand in a name.
 pub fn replica_name(replica: &str) -> Result<ServerName<'static>, TransportError> {
     ServerName::try_from(format!("{replica}{DOMAIN}"))
-        .map_err(|_| TransportError::Malformed(format!("{replica:?} is no replica's name")))
+        .map_err(|_| TransportError::Malformed(format!("invalid replica name {replica:?}")))
 }
 
 /// The replica that was asked for by this name.
@@ -80,7 +80,9 @@ impl TrustPolicy for PinnedNode {
         )?;
         match Subject::from_certificate(end_entity) {
             Some(subject) if subject.party == self.party => Ok(verified),
-            _ => Err(Error::General("another node answers".to_owned())),
+            _ => Err(Error::General(
+                "the server certificate belongs to a different node".to_owned(),
+            )),
         }
     }
 }

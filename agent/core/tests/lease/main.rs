@@ -32,7 +32,7 @@ fn protocol_is_safe_and_live() {
 fn protocol_fails_if_any_rule_is_removed() {
     for rule in RULES {
         let (_, counterexample) = search(Some(rule));
-        let trace = counterexample.unwrap_or_else(|| panic!("nothing goes wrong without {rule:?}"));
+        let trace = counterexample.unwrap_or_else(|| panic!("no counterexample without {rule:?}"));
         println!("without {rule:?}:\n{trace}\n");
     }
 }

@@ -269,19 +269,23 @@ fn add_leader_steps(world: &World, without: Option<Rule>, add: AddStep) {
             (NodeMessage::Heartbeat(_), NodeStatus::Lost) => false,
         };
         let (NodeMessage::Hello(age) | NodeMessage::Heartbeat(age)) = request;
-        add("the leader hears the node", false, &|world| {
-            world.request = None;
-            if is_accepted {
-                world.silent_ticks = 0;
-                world.renewal = Some(age);
-                if world.node_status == NodeStatus::Lost {
-                    world.node_status = NodeStatus::Connected;
+        add(
+            "the leader receives a message from the node",
+            false,
+            &|world| {
+                world.request = None;
+                if is_accepted {
+                    world.silent_ticks = 0;
+                    world.renewal = Some(age);
+                    if world.node_status == NodeStatus::Lost {
+                        world.node_status = NodeStatus::Connected;
+                    }
+                    if matches!(request, NodeMessage::Hello(_)) {
+                        world.start = (world.run == Run::Here).then_some(world.attempt);
+                    }
                 }
-                if matches!(request, NodeMessage::Hello(_)) {
-                    world.start = (world.run == Run::Here).then_some(world.attempt);
-                }
-            }
-        });
+            },
+        );
         if world.deposed_leader_ticks > 0 && matches!(request, NodeMessage::Heartbeat(_)) {
             add("a deposed leader answers the node", true, &|world| {
                 world.request = None;
@@ -294,7 +298,7 @@ fn add_leader_steps(world: &World, without: Option<Rule>, add: AddStep) {
         let is_applied = is_current
             || (without == Some(Rule::EpochIsChecked)
                 && matches!(world.run, Run::Here | Run::Elsewhere));
-        add("the leader hears that an attempt ended", false, &|world| {
+        add("the leader receives an end report", false, &|world| {
             world.report = None;
             if is_applied {
                 world.fail_attempt();
@@ -307,7 +311,7 @@ fn add_leader_steps(world: &World, without: Option<Rule>, add: AddStep) {
 fn add_node_steps(world: &World, without: Option<Rule>, add: AddStep) {
     if world.agent == Agent::Alive {
         if world.request.is_none() {
-            add("a heartbeat leaves", false, &|world| {
+            add("the agent sends a heartbeat", false, &|world| {
                 world.request = Some(NodeMessage::Heartbeat(0));
             });
         }
@@ -327,7 +331,7 @@ fn add_node_steps(world: &World, without: Option<Rule>, add: AddStep) {
             });
         }
         if let Some(attempt) = world.start {
-            add("the agent is told of an attempt", false, &|world| {
+            add("the agent receives an assignment", false, &|world| {
                 world.start = None;
                 let may_start = !world.fences_now() || without == Some(Rule::StartsUnderALease);
                 if world.started & attempt == 0 && may_start {
@@ -372,7 +376,9 @@ fn add_node_steps(world: &World, without: Option<Rule>, add: AddStep) {
 }
 
 fn add_fault_steps(world: &World, without: Option<Rule>, add: AddStep) {
-    add("a message up is lost", true, &|world| world.request = None);
+    add("a message to the leader is lost", true, &|world| {
+        world.request = None
+    });
     add("a renewal is lost", true, &|world| world.renewal = None);
     add("a start is lost", true, &|world| world.start = None);
     add("a report is lost", true, &|world| world.report = None);

@@ -49,7 +49,7 @@ pub(crate) async fn substitute_command(
         return match shebang {
             Some(shebang) if !has_program(&shebang).await? => Err(missing(
                 &shebang,
-                &format!("which the first line of {program} names"),
+                &format!("required by the shebang of {program}"),
             )),
             _ => Ok(None),
         };
@@ -67,7 +67,7 @@ pub(crate) async fn substitute_command(
             return Ok(Some(command));
         }
     }
-    Err(missing(program, "which starts this run"))
+    Err(missing(program, "required to start this run"))
 }
 
 /// What does the same as a program that is not there. `named` is what the first line of its script asks for: one that asks

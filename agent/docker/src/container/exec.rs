@@ -75,7 +75,7 @@ pub(crate) async fn start(
                     width: size.columns,
                 };
                 if let Err(error) = client.resize_exec(&id, size).await {
-                    tracing::debug!(%error, "a terminal keeps its size");
+                    tracing::debug!(%error, "failed to resize the terminal");
                 }
             });
         }
@@ -94,7 +94,7 @@ pub(crate) async fn start(
 }
 
 fn start_error(error: impl std::fmt::Display) -> String {
-    format!("it cannot be started: {error}")
+    format!("failed to start the command: {error}")
 }
 
 async fn with_pipes(client: &Docker, id: &str) -> Result<ExecStreams, String> {
@@ -105,7 +105,7 @@ async fn with_pipes(client: &Docker, id: &str) -> Result<ExecStreams, String> {
         input,
     } = started
     else {
-        return Err("the engine gives no way in".to_owned());
+        return Err("the Docker daemon did not attach to the command".to_owned());
     };
     let chunks = until_error(chunks).map(|chunk| match chunk {
         LogOutput::StdErr { message } => Out::Errors(message.into()),
@@ -159,6 +159,6 @@ async fn exit_code(client: Docker, id: String) -> Out {
         .and_then(|code| i32::try_from(code).ok())
     {
         Some(code) => Out::ExitCode(code),
-        None => Out::Refusal("the engine does not say how it ended".to_owned()),
+        None => Out::Refusal("the Docker daemon did not report an exit code".to_owned()),
     }
 }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout_at};
 /// Why copying broke off. It can always be taken up again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
-    #[error("the engine's stream broke off: {0}")]
+    #[error("the Docker log stream failed: {0}")]
     Daemon(#[from] Error),
     #[error("cannot append to the log: {0}")]
     File(#[from] io::Error),
@@ -38,7 +38,8 @@ pub(crate) enum CopyError {
 const FIRST_TIMESTAMP_FILE: &str = "log.first";
 /// Which piece was copied last, beside the log.
 const POSITION_FILE: &str = "log.last";
-const ROTATION_NOTICE: &str = "lines may be missing here: while no agent ran, the container engine had more to keep than it does";
+const ROTATION_NOTICE: &str =
+    "log lines may be missing here: Docker rotated them while the agent was down";
 /// `2026-12-21T21:22:31.000000000Z`, with which the engine begins each piece.
 const TIMESTAMP_BYTES: usize = 30;
 /// Written at once. A piece has 16 KiB at most.

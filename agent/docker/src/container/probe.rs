@@ -43,7 +43,7 @@ pub(crate) async fn run(daemon: &Daemon, owner: &Owner) -> Result<(), LaunchFail
     match daemon.find(container.id()).await?.map(|info| info.exit(0)) {
         Some(Exit::Exited { code: 0 }) => Ok(()),
         ended => Err(LaunchFailure::node(format!(
-            "a container that does nothing ended as {ended:?}"
+            "the probe container failed: {ended:?}"
         ))),
     }
 }

@@ -108,7 +108,9 @@ pub(crate) fn write_pipeline_credentials(
         return Ok(());
     }
     let no_socket = || {
-        LaunchFailure::node("the agent has no socket by which a pipeline reaches the coordinators")
+        LaunchFailure::node(
+            "the agent has no API socket, which a pipeline needs to reach the coordinators",
+        )
     };
     let coordinators = &*context.api.as_ref().ok_or_else(no_socket)?.coordinators;
     let socket = Path::new(API).join(api::SOCKET);
@@ -562,7 +564,7 @@ fn device_request(
 }
 
 /// Behind a limit that there is none of.
-const UNSUPPORTED_SUFFIX: &str = ", for this node's kernel lets the engine set none";
+const UNSUPPORTED_SUFFIX: &str = ", because this node's kernel does not support one";
 
 /// What is enforced for this assignment, and what that does not cover.
 pub(crate) fn enforcement(
@@ -575,7 +577,7 @@ pub(crate) fn enforcement(
         if requested > 0 {
             ""
         } else {
-            ", its part of the node's"
+            ", its share of the node"
         }
     };
     let mut parts = vec!["container".to_owned()];
@@ -609,7 +611,7 @@ pub(crate) fn enforcement(
         }
     });
     if capabilities.unsupported.processes {
-        parts.push(format!("no limit of processes{UNSUPPORTED_SUFFIX}"));
+        parts.push(format!("no process limit{UNSUPPORTED_SUFFIX}"));
     }
     if GangNetwork::of(assignment).is_some() {
         parts.push("its gang has a network of its own".to_owned());
@@ -617,8 +619,8 @@ pub(crate) fn enforcement(
         match network(assignment, capabilities) {
             "host" => parts.push("the node's network is shared".to_owned()),
             "none" => parts.push(
-                "no network, for this node's engine has no bridge (to share the node's: platform tenants allow TENANT \
-                 host-network --reason TEXT)"
+                "no network, because Docker has no bridge on this node (for host networking: platform \
+                 tenants allow TENANT host-network --reason TEXT)"
                     .to_owned(),
             ),
             _ => {}
@@ -626,12 +628,12 @@ pub(crate) fn enforcement(
     }
     if !context.binds.mounts.is_empty() {
         let binds: Vec<String> = context.binds.mounts.iter().map(Bind::to_string).collect();
-        parts.push(format!("folders of the node: {}", binds.join(", ")));
+        parts.push(format!("host mounts: {}", binds.join(", ")));
     }
     parts.push("disk use is not limited".to_owned());
     if !assignment.workload.exceptions.is_empty() {
         let exceptions = assignment.workload.exceptions.join(", ");
-        parts.push(format!("exceptions of its tenant: {exceptions}"));
+        parts.push(format!("tenant exceptions: {exceptions}"));
     }
     parts.join("; ")
 }

@@ -71,7 +71,7 @@ pub(crate) async fn query(client: &Docker) -> Result<(Capabilities, SystemInfo),
     let timed_out = |_| {
         let seconds = CONNECT_TIMEOUT.as_secs();
         LaunchFailure::node(format!(
-            "the Docker engine of this node did not answer within {seconds} s"
+            "the Docker daemon on this node did not respond within {seconds} s"
         ))
     };
     let (mut info, bridge) = request.await.map_err(timed_out)?.map_err(unavailable)?;

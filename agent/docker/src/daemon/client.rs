@@ -95,7 +95,7 @@ impl ContainerInfo {
                 limit => format!("its memory limit of {limit} MiB"),
             };
             return Exit::OutOfMemory {
-                message: format!("the container passed {limit}; ask for more with --memory"),
+                message: format!("the container exceeded {limit}; request more with --memory"),
             };
         }
         // The engine tells a signal as 128 plus its number, as a shell does.
@@ -308,7 +308,9 @@ impl Daemon {
         loop {
             match self.find(name).await {
                 Ok(found) => return found,
-                Err(error) => tracing::warn!(container = name, %error, "waiting for the engine"),
+                Err(error) => {
+                    tracing::warn!(container = name, %error, "waiting for the Docker daemon")
+                }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -358,7 +360,7 @@ impl Daemon {
         match self.client.create_network(network).await {
             Ok(_) => Ok(()),
             Err(error) if status(&error).is_some() => Err(LaunchFailure::node(format!(
-                "no network for a gang can be laid here: {}",
+                "failed to create the gang network: {}",
                 error_message(error)
             ))),
             Err(error) => Err(unavailable(error)),
@@ -458,7 +460,7 @@ impl Drop for ContainerGuard {
                 match remove(&client, &id).await {
                     Ok(()) => return,
                     Err(error) => {
-                        tracing::warn!(container = id, %error, "cannot remove the container yet");
+                        tracing::warn!(container = id, %error, "failed to remove the container, retrying");
                     }
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -511,7 +513,7 @@ mod tests {
         // A child was killed for memory and the workload coped.
         assert_eq!(ended(0, true).exit(64), Exit::Exited { code: 0 });
         let Exit::OutOfMemory { message } = ended(137, true).exit(64) else {
-            panic!("not told as out of memory");
+            panic!("expected an out-of-memory exit");
         };
         assert!(message.contains("64 MiB") && message.contains("--memory"));
     }

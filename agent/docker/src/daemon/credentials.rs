@@ -57,7 +57,7 @@ pub(crate) async fn for_image(image: &str, file: Option<PathBuf>) -> Option<Dock
             None
         }
         Err(error) => {
-            tracing::warn!(registry, %error, "what docker login wrote cannot be used");
+            tracing::warn!(registry, %error, "failed to read registry credentials");
             None
         }
     }

@@ -34,7 +34,7 @@ pub(crate) fn error_message(error: Error) -> String {
 
 pub(crate) fn unavailable(error: Error) -> LaunchFailure {
     LaunchFailure::node(format!(
-        "the Docker engine of this node does not answer: {}",
+        "the Docker daemon on this node is not responding: {}",
         error_message(error)
     ))
 }

@@ -70,7 +70,7 @@ fn contains_any(message: &str, patterns: &[&str]) -> bool {
 
 fn disk_full(image: &str, message: &str) -> LaunchFailure {
     LaunchFailure::node(format!(
-        "image {image}: the node's disk is full ({message}); free some space under the engine's data folder"
+        "image {image}: the node's disk is full ({message}); free some space in Docker's data folder"
     ))
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
         disk_full(image, message)
     } else if contains_any(message, &BAD_NAME) {
         LaunchFailure::user(format!(
-            "image {image:?} is not a name ({message}); write such as registry.example/team/image:tag"
+            "invalid image name {image:?} ({message}); expected a name such as registry.example/team/image:tag"
         ))
     } else if contains_any(message, &UNREACHABLE) {
         LaunchFailure::user(format!(
@@ -95,25 +95,27 @@ pub(crate) fn pull(image: &str, message: &str) -> LaunchFailure {
         ))
     } else if contains_any(message, &BUSY) {
         LaunchFailure::user(format!(
-            "image {image}: its registry serves nobody now ({message}); run it again later, or load the image on the node"
+            "image {image}: the registry is temporarily unavailable ({message}); retry later, or load the \
+             image on the node"
         ))
     } else if contains_any(message, &ACCESS_DENIED) {
         LaunchFailure::user(format!(
-            "image {image}: the registry refuses access, or has no such repository ({message}); check the name, or log its nodes in (see Private images in docs/nodes.md)"
+            "image {image}: the registry denied access or has no such repository ({message}); check the \
+             name, or run docker login on the nodes (see Private images in docs/nodes.md)"
         ))
     } else if contains_any(message, &NOT_FOUND) {
         LaunchFailure::user(format!(
             "image {image}: the registry has no such image ({message}); check name and tag"
         ))
     } else {
-        LaunchFailure::user(format!("image {image} cannot be pulled: {message}"))
+        LaunchFailure::user(format!("failed to pull image {image}: {message}"))
     }
 }
 
 /// Why a name is none.
 pub(crate) fn invalid_name(image: &str) -> LaunchFailure {
     LaunchFailure::user(format!(
-        "image {image:?} is not a name; write such as {}",
+        "invalid image name {image:?}; expected a name such as {}",
         platform_spec::runs::images::EXAMPLE
     ))
 }
@@ -121,7 +123,7 @@ pub(crate) fn invalid_name(image: &str) -> LaunchFailure {
 /// Why an image cannot start a run: it has no such program.
 pub(crate) fn missing_program(image: &str, program: &str, reason: &str) -> LaunchFailure {
     LaunchFailure::user(format!(
-        "image {image} has no {program}, {reason}: take an image that has it, or name the program by its full path"
+        "image {image} has no {program}, {reason}: use an image that includes it, or give the program's full path"
     ))
 }
 
@@ -129,12 +131,12 @@ pub(crate) fn missing_program(image: &str, program: &str, reason: &str) -> Launc
 pub(crate) fn installer(image: &str, message: &str) -> LaunchFailure {
     if contains_any(message, &["executable file not found"]) {
         return LaunchFailure::user(format!(
-            "image {image} has no python3, so nothing can be installed on it ({}); choose one with Python and pip, or \
-             install nothing: --no-requirements",
+            "image {image} has no python3 to install requirements with ({}); use an image with Python and \
+             pip, or pass --no-requirements",
             message.trim()
         ));
     }
-    start(message).with_prefix(&format!("nothing can be installed on image {image}"))
+    start(message).with_prefix(&format!("cannot install requirements on image {image}"))
 }
 
 /// How an installer ends whose pip was killed.
@@ -151,8 +153,8 @@ pub(crate) fn install(image: &str, exit: &Exit, output: &str, is_full: bool) -> 
         disk_full(image, output)
     } else if is_killed {
         LaunchFailure::user(format!(
-            "installing requirements on image {image} was ended, most likely for the memory that it took, which is the \
-             run's own: ask for more with --memory: {output}"
+            "the installation of requirements on image {image} was killed, probably for exceeding the run's \
+             memory limit; request more with --memory: {output}"
         ))
     } else if contains_any(output, &INDEX_UNREACHABLE) {
         LaunchFailure::user(format!(
@@ -173,11 +175,12 @@ pub(crate) fn build(image: &str, message: &str) -> LaunchFailure {
         disk_full(image, message)
     } else if contains_any(message, &["file does not exist"]) {
         LaunchFailure::user(format!(
-            "what was installed on image {image} is not there any more ({message}); it must have no volume at /opt"
+            "the packages installed on image {image} are missing ({message}); the image must not declare a \
+             volume at /opt"
         ))
     } else {
         LaunchFailure::node(format!(
-            "the engine cannot build an environment on image {image}: {message}"
+            "failed to build an environment on image {image}: {message}"
         ))
     }
 }
@@ -187,48 +190,48 @@ pub(crate) fn build(image: &str, message: &str) -> LaunchFailure {
 const USER_START_ERRORS: [(&[&str], &str, &str); 9] = [
     (
         &["requirement"],
-        "the image asks for another driver or GPU than this node has",
-        "take one that is made for an earlier CUDA, or a pool with a newer driver",
+        "the image requires a different driver or GPU than this node has",
+        "use an image built for an earlier CUDA version, or a pool with a newer driver",
     ),
     (
         &["unsupported capabilities"],
-        "NVIDIA_DRIVER_CAPABILITIES names something that the driver does not know",
+        "NVIDIA_DRIVER_CAPABILITIES contains an unsupported capability",
         "set it to compute,utility",
     ),
     (
         &["file creation failed", "file exists"],
-        "the image has files in it that come with the node's driver",
-        "take them out",
+        "the image contains files that conflict with the node's driver",
+        "remove them from the image",
     ),
     (
         &["not a directory"],
-        "the image has a file where runs have a folder",
-        "leave /platform, /opt/platform, /run, /tmp and /var/tmp to the node",
+        "the image has a file at a mount point",
+        "the platform reserves /platform, /opt/platform, /run, /tmp and /var/tmp",
     ),
     (
         &["exec: \"", "permission denied"],
-        "the image does not let everybody start the command",
-        "make it executable for all, and its folders as well",
+        "the run's user may not execute the command",
+        "make the program and its parent folders executable for all users",
     ),
     (
         &["argument list too long"],
-        "the command or a variable is longer than the 128 KiB that Linux takes",
-        "put it into a file",
+        "an argument or environment variable exceeds Linux's limit of 128 KiB",
+        "pass the value in a file",
     ),
     (
         &["memory limit too low"],
-        "nothing starts in so little memory",
-        "ask for more with --memory",
+        "the memory limit is too low to start a container",
+        "request more with --memory",
     ),
     (
         &["no command specified"],
-        "neither the run nor its image says what to start",
-        "name a command",
+        "neither the run nor its image specifies a command",
+        "specify a command",
     ),
     (
         &["invalid environment variable"],
-        "a variable has no name",
-        "take it out",
+        "an environment variable has an empty name",
+        "remove the variable",
     ),
 ];
 
@@ -241,7 +244,7 @@ pub(crate) fn start(message: &str) -> LaunchFailure {
         .find(|(patterns, ..)| patterns.iter().all(is_match));
     if contains_any(message, &NO_SPACE) {
         LaunchFailure::node(format!(
-            "the node's disk is full ({message}); free some space under the engine's data folder"
+            "the node's disk is full ({message}); free some space in Docker's data folder"
         ))
     } else if contains_any(
         message,
@@ -253,7 +256,8 @@ pub(crate) fn start(message: &str) -> LaunchFailure {
         ],
     ) {
         LaunchFailure::node(format!(
-            "the engine cannot give devices to containers ({message}); install the NVIDIA container toolkit on the node"
+            "Docker cannot attach GPUs to containers ({message}); install the NVIDIA container toolkit on \
+             the node"
         ))
     } else if let Some((_, reason, hint)) = user_error {
         LaunchFailure::user(format!("{reason} ({message}); {hint}"))
@@ -261,25 +265,26 @@ pub(crate) fn start(message: &str) -> LaunchFailure {
         && contains_any(message, &["no such file"])
     {
         LaunchFailure::node(format!(
-            "the engine looks for another version of the driver than this node has ({message}): write down anew what \
-             there is, with nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"
+            "the CDI specification does not match this node's driver version ({message}); regenerate it with \
+             nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"
         ))
     } else if contains_any(message, &["bind source path does not exist"]) {
         LaunchFailure::node(format!(
-            "a folder that containers see is not there ({message}); mount it, or take it out of the agent's settings"
+            "the source folder of a bind mount is missing ({message}); mount it, or remove it from the \
+             agent's settings"
         ))
     } else if contains_any(message, &["docker-init"]) {
         LaunchFailure::node(format!(
-            "the engine has no docker-init ({message}); install tini on the node"
+            "docker-init not found ({message}); install tini on the node"
         ))
     } else if contains_any(message, &["no such image"]) {
         LaunchFailure::user(format!(
-            "{message}; it was removed from the node after it had been found there"
+            "{message}; the image was removed from the node while the run was starting"
         ))
     } else if contains_any(message, &["executable file not found", "exec format error"]) {
         LaunchFailure::user(format!("the image cannot run the command: {message}"))
     } else {
-        LaunchFailure::node(format!("the engine cannot start the container: {message}"))
+        LaunchFailure::node(format!("Docker cannot start the container: {message}"))
     }
 }
 
@@ -297,12 +302,12 @@ mod tests {
             ),
             (
                 "pull access denied for a, repository does not exist or may require 'docker login': denied",
-                "refuses access",
+                "denied access",
                 false,
             ),
             (
                 "Head \"https://r.example/v2/a/manifests/1\": no basic auth credentials",
-                "refuses access",
+                "denied access",
                 false,
             ),
             (
@@ -322,15 +327,15 @@ mod tests {
             ),
             (
                 "received unexpected HTTP status: 503 Service Unavailable",
-                "serves nobody now",
+                "temporarily unavailable",
                 false,
             ),
             (
                 "received unexpected HTTP status: 403 Forbidden",
-                "refuses access",
+                "denied access",
                 false,
             ),
-            ("invalid reference format", "is not a name", false),
+            ("invalid reference format", "invalid image name", false),
             ("something new", "something new", false),
         ];
         for (message, expected, node_fault) in table {
@@ -386,7 +391,7 @@ mod tests {
             ),
             (
                 installer("a:1", "Cannot mkdir: /opt/platform is not a directory"),
-                "a file where runs have a folder",
+                "a file at a mount point",
                 false,
             ),
             (
@@ -404,7 +409,7 @@ mod tests {
             ),
             (
                 build("a:1", "failed to register layer"),
-                "engine cannot build",
+                "failed to build",
                 true,
             ),
         ];
@@ -460,15 +465,15 @@ mod tests {
             ),
             (
                 "nvidia-container-cli: mount error: file creation failed: /merged/usr/bin/nvidia-smi: file exists",
-                "come with the node's driver",
+                "conflict with the node's driver",
             ),
             (
                 "error mounting \"/data/tmp\" to rootfs at \"/tmp\": create mountpoint for /tmp mount: not a directory",
-                "leave /platform",
+                "reserves /platform",
             ),
             (
                 "Cannot mkdir: /platform/work is not a directory",
-                "leave /platform",
+                "reserves /platform",
             ),
             (
                 "exec: \"/sbin/docker-init\": permission denied: unknown",
@@ -482,7 +487,7 @@ mod tests {
                 "container init was OOM-killed (memory limit too low?): unknown",
                 "--memory",
             ),
-            ("no command specified", "name a command"),
+            ("no command specified", "specify a command"),
         ];
         let node_faults = node_faults.map(|(message, expected)| (message, expected, true));
         let user_faults = user_faults.map(|(message, expected)| (message, expected, false));

@@ -73,7 +73,7 @@ where
     let responses = stream::iter([()]).chain(changes).then(move |()| names());
     responses.scan((), |_, response| {
         if let Err(error) = &response {
-            tracing::debug!(%error, "it is not known which images are here");
+            tracing::debug!(%error, "failed to list images");
         }
         ready(response.ok())
     })
@@ -163,7 +163,7 @@ impl Daemon {
             }
         }
         Err(LaunchFailure::node(
-            "the container engine is at work on other images",
+            "timed out waiting for another Docker image prune to finish",
         ))
     }
 

@@ -75,7 +75,7 @@ impl Daemon {
             match self.pull_once(image, &report).await {
                 Err(message) if failures::is_transient(&message) => {
                     report(format!(
-                        "image {image}: its registry is asked again, for it said: {}",
+                        "image {image}: retrying the pull after a registry error: {}",
                         message.trim()
                     ));
                     tokio::time::sleep(pause).await;
@@ -109,7 +109,7 @@ impl Daemon {
                 Ok(Some(Err(error))) => return Err(error_message(error)),
                 Err(_) => {
                     return Err(format!(
-                        "i/o timeout: silent for {} s",
+                        "i/o timeout: no progress for {} s",
                         PULL_IDLE_TIMEOUT.as_secs()
                     ));
                 }

@@ -122,7 +122,7 @@ impl Daemon {
             && let Some(found) = self.find(id).await?
             && let Err(why) = isolation::isolate(found.process).await
         {
-            tracing::debug!(%why, "what is installed on an image reaches other containers");
+            tracing::debug!(%why, "failed to isolate the installer from other containers");
         }
         let tail = self.copy_output(id, &attempt.log()).await?;
         self.wait(id).await;
@@ -130,7 +130,7 @@ impl Daemon {
         let ended = found.filter(|one| one.lifecycle == ContainerStatus::Ended);
         let (Some(ended), false) = (ended, self.has_stopped(id).await?) else {
             return Err(LaunchFailure::node(
-                "the container engine was stopped while packages were installed",
+                "the Docker daemon was stopped during package installation",
             ));
         };
         let exit = ended.exit(limits.memory_mib);
@@ -139,8 +139,9 @@ impl Daemon {
             let is_full = self.capabilities().store.full_folder().is_some();
             let failure = failures::install(image, &exit, tail.trim(), is_full);
             return Err(match network {
-                "none" => failure
-                    .with_prefix("this node's engine has no bridge, and containers no network"),
+                "none" => failure.with_prefix(
+                    "containers have no network because Docker has no bridge on this node",
+                ),
                 _ => failure,
             });
         }

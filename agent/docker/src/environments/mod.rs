@@ -110,8 +110,8 @@ impl Environments {
                 let base_name = &attempt.assignment.workload.image;
                 if base.has_onbuild {
                     return Err(LaunchFailure::user(format!(
-                        "nothing is installed on image {base_name}, for its ONBUILD instructions would run as any user they \
-                         like; build one of your own on it, or install nothing: --no-requirements"
+                        "cannot install requirements on image {base_name}: its ONBUILD instructions could run as \
+                         any user; build your own image from it, or pass --no-requirements"
                     )));
                 }
                 progress.report(format!("installing requirements on image {base_name}"));
@@ -121,14 +121,14 @@ impl Environments {
                     progress.report("sharing the image with other nodes");
                     // They build their own then.
                     if let Err(error) = daemon.push(&repository, &tag).await {
-                        tracing::warn!(image = name, %error, "cannot push an environment");
+                        tracing::warn!(image = name, %error, "failed to push the environment image");
                     }
                 }
                 self.evict(daemon).await;
             }
         }
         if let Err(error) = self.usage.record_use(&name) {
-            tracing::warn!(image = name, %error, "nobody will know that it was used");
+            tracing::warn!(image = name, %error, "failed to record image use");
         }
         if !attempt.assignment.workload.serves
             && let Some(installed) = self.packages.get(daemon, &self.owner, &name).await
@@ -165,7 +165,7 @@ impl Environments {
         self.has_cleaned.get_or_init(cleaning).await;
         let pack_error = |error: io::Error| {
             LaunchFailure::node(format!(
-                "cannot pack what an environment is made of: {error}"
+                "failed to pack the environment's build inputs: {error}"
             ))
         };
         let certificates = certificates()?;
@@ -205,7 +205,7 @@ impl Environments {
         }
         let pulled = daemon.pull(name, |detail| progress.report(detail)).await;
         if let Err(error) = &pulled {
-            tracing::info!(%error, "no other node has shared this environment");
+            tracing::info!(%error, "environment image is not available from the registry");
         }
         pulled.is_ok()
     }
@@ -214,7 +214,7 @@ impl Environments {
         let entries = match daemon.images_with_label(LABEL_SBOM).await {
             Ok(entries) => entries,
             Err(error) => {
-                tracing::warn!(%error, "cannot look for old environments");
+                tracing::warn!(%error, "failed to list environment images");
                 return;
             }
         };
@@ -224,7 +224,7 @@ impl Environments {
                 // A container has it still.
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::warn!(image = name, %error, "cannot remove an old environment");
+                    tracing::warn!(image = name, %error, "failed to evict an environment image");
                 }
             }
         }
@@ -249,7 +249,7 @@ impl Environments {
 /// Removes the images in which packages were installed: what is wanted of them stands in another.
 async fn clean(daemon: &Daemon, labels: &[String]) {
     if let Err(error) = daemon.prune_dangling(labels).await {
-        tracing::warn!(%error, "cannot remove the images in which packages were installed");
+        tracing::warn!(%error, "failed to prune intermediate images");
     }
 }
 
@@ -266,7 +266,7 @@ fn certificates() -> Result<Option<Vec<u8>>, LaunchFailure> {
         Ok(certificates) => Ok(Some(certificates)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(LaunchFailure::node(format!(
-            "certificates for pip cannot be read from {}: {error}",
+            "failed to read pip's CA bundle {}: {error}",
             path.display()
         ))),
     }

@@ -306,7 +306,7 @@ mod tests {
             let failure = recipe_with_files(&[("requirements.txt", line)]).unwrap_err();
             assert!(!failure.node_fault, "{failure}");
             assert!(
-                failure.message.contains("no part of the run's folder"),
+                failure.message.contains("outside the run's folder"),
                 "{failure}"
             );
         }

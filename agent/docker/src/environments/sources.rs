@@ -47,7 +47,8 @@ impl Sources {
         } = &requirements.references;
         if let Some(outside) = outside.first() {
             return Err(LaunchFailure::user(format!(
-                "the requirements name {outside:?}, which is no part of the run's folder: an image is made of that alone"
+                "the requirements reference {outside:?}, which is outside the run's folder; image builds can \
+                 only use files inside it"
             )));
         }
         let work = attempt.work();

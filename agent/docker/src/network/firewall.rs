@@ -182,11 +182,7 @@ mod tests {
                     "{ipv6}"
                 );
                 ensure_rules(&capabilities).await.unwrap();
-                assert_eq!(
-                    list_rules().await,
-                    installed,
-                    "asked again, it adds nothing"
-                );
+                assert_eq!(list_rules().await, installed, "adding rules is idempotent");
                 for program in [IPTABLES, IP6TABLES] {
                     let mut flush = Command::new(program);
                     let flushed = flush.args(["--table", "raw", "--flush"]).status().await;

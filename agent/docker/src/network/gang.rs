@@ -219,7 +219,7 @@ async fn run_batch(program: &str, lines: &str) -> Result<(), LaunchFailure> {
 }
 
 fn setup_error(failure: LaunchFailure) -> LaunchFailure {
-    failure.with_prefix("no network for a gang can be laid here")
+    failure.with_prefix("failed to create the gang network")
 }
 
 #[cfg(test)]
@@ -258,7 +258,7 @@ mod tests {
             let (subnet, bits) = all[0].subnet.split_once('/').expect("a subnet");
             let first = u32::from(subnet.parse::<Ipv4Addr>().expect("an address"));
             let size = 1 << (32 - bits.parse::<u32>().expect("a number"));
-            assert_eq!(first % size, 0, "{ranks} members");
+            assert_eq!(first % size, 0, "{ranks} ranks");
             assert!((FIRST_ADDRESS..FIRST_ADDRESS + ADDRESS_COUNT).contains(&first));
             let (lowest, highest) = (addresses.first().copied(), addresses.last().copied());
             assert!(lowest > Some(first) && highest < Some(first + size - 1));

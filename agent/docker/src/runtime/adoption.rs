@@ -30,7 +30,7 @@ impl Shared {
         orphans.extend(self.daemon.networks(&self.owner).await?);
         orphans.retain(|name| !wanted.contains_key(name));
         for name in orphans {
-            tracing::info!(container = name, "removing what belongs to no run");
+            tracing::info!(container = name, "removing an orphaned container");
             // One that hangs in the kernel cannot be removed, and must not keep the agent from all others.
             let cleared = tokio::time::timeout(CLEANUP_TIMEOUT, self.clean_up(&name)).await;
             if !matches!(cleared, Ok(Ok(()))) {
@@ -57,7 +57,7 @@ impl Shared {
                 (Some(info), _) if info.lifecycle == ContainerStatus::Created => continue,
                 (None, None) => continue,
                 (None, Some(_)) => exit::ended_now(lost(format!(
-                    "container {name} was gone when the agent came back; someone removed it"
+                    "container {name} was removed while the agent was down"
                 ))),
                 (Some(info), record) if info.lifecycle == ContainerStatus::Running => {
                     let record = record_start(&attempt, &info, record);
@@ -102,7 +102,7 @@ impl Shared {
             match self.clean_up(&name).await {
                 Ok(()) => return,
                 Err(error) if tried == 0 => {
-                    tracing::warn!(container = name, %error, "cannot remove the container yet");
+                    tracing::warn!(container = name, %error, "failed to remove the container, retrying");
                 }
                 Err(_) => {}
             }

@@ -59,7 +59,7 @@ impl Shared {
         let observation = loop {
             let followed = log::copy(&self.daemon, &container, &file, true).await;
             if let Err(error) = &followed {
-                tracing::warn!(member = %attempt.key(), %error, "following a container's log broke off");
+                tracing::warn!(member = %attempt.key(), %error, "failed to follow the container log");
             } else {
                 self.daemon.wait(&container.id).await;
             }
@@ -68,9 +68,7 @@ impl Shared {
                 Some(info) => break self.ended(&attempt, &info).await,
                 None => {
                     let name = self.owner.container_name(attempt.key());
-                    break ended_now(lost(format!(
-                        "container {name} was removed by someone else"
-                    )));
+                    break ended_now(lost(format!("container {name} was removed externally")));
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -101,7 +99,7 @@ impl Shared {
             match self.daemon.has_stopped(&info.id).await {
                 Ok(has_stop_event) => break has_stop_event,
                 Err(error) => {
-                    tracing::warn!(member = %attempt.key(), %error, "waiting for the engine");
+                    tracing::warn!(member = %attempt.key(), %error, "waiting for the Docker daemon");
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -122,7 +120,7 @@ impl Shared {
             match log::copy_remaining(&self.daemon, container, &attempt.log()).await {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::warn!(member = %attempt.key(), %error, "reading a container's last lines failed");
+                    tracing::warn!(member = %attempt.key(), %error, "failed to read the end of the container log");
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -132,9 +130,7 @@ impl Shared {
 
 /// How a container is told as ended that its engine stopped, or that is not there while nobody can be asked about it.
 pub fn stopped_by_daemon() -> Exit {
-    lost(
-        "the container engine was stopped, or was told to stop this container, before the run was done",
-    )
+    lost("the Docker daemon was stopped, or stopped the container, before the run finished")
 }
 
 #[cfg(test)]
@@ -145,37 +141,43 @@ mod tests {
     #[test]
     fn detects_daemon_stop_from_events_or_launcher_record() {
         let table = [
-            ("done while the engine lived", false, None, false, false),
-            ("stopped by somebody at the engine", true, None, false, true),
             (
-                "the engine stopped it, and was restarted",
+                "finished while the daemon was up",
+                false,
+                None,
+                false,
+                false,
+            ),
+            ("stopped with docker stop", true, None, false, true),
+            (
+                "the daemon stopped it and restarted",
                 false,
                 Some(Stopped),
                 true,
                 true,
             ),
             (
-                "done before the engine was restarted",
+                "finished before the daemon restarted",
                 false,
                 Some(Ended),
                 true,
                 false,
             ),
             (
-                "the engine crashed, and stopped it when it was back",
+                "the daemon crashed and stopped it on restart",
                 true,
                 Some(LeftRunning),
                 true,
                 true,
             ),
             (
-                "the engine crashed, and it was done meanwhile",
+                "finished while the daemon was down",
                 false,
                 Some(LeftRunning),
                 true,
                 false,
             ),
-            ("nobody saw why", false, None, true, true),
+            ("no evidence after a restart", false, None, true, true),
         ];
         for (case, has_stop_event, recorded, has_restarted, expected) in table {
             let stopped = is_stopped(has_stop_event, recorded, has_restarted);

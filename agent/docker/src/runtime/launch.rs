@@ -150,7 +150,7 @@ impl Shared {
                 Err(failure)
             }
             (Some(_), Ok(())) => Err(LaunchFailure::node(format!(
-                "the engine said that container {name} started, and it did not"
+                "container {name} did not start although Docker reported success"
             ))),
             (None, Ok(())) => Ok(StartOutcome::vanished(&name)),
         }
@@ -172,7 +172,7 @@ impl Shared {
         tracing::debug!(
             container = name,
             ?command,
-            "its image has another program for this"
+            "using a substitute interpreter from the image"
         );
         self.daemon.remove(name).await?;
         let mut assignment = attempt.assignment.clone();
@@ -207,7 +207,7 @@ impl Shared {
             && spec::is_on_bridge(&attempt.assignment, &self.daemon.capabilities())
             && let Err(error) = isolation::isolate(info.process).await
         {
-            tracing::debug!(member = %attempt.key(), %error, "other containers of this node reach it");
+            tracing::debug!(member = %attempt.key(), %error, "failed to isolate the container");
         }
     }
 
@@ -255,7 +255,7 @@ pub(crate) fn record_start(
     if started != record
         && let Err(failure) = started.write(&attempt.folder)
     {
-        tracing::warn!(member = %attempt.key(), %failure, "its true start is not written down");
+        tracing::warn!(member = %attempt.key(), %failure, "failed to record the start time");
     }
     started
 }
@@ -284,7 +284,7 @@ impl StartOutcome {
 
     fn vanished(name: &str) -> Self {
         Self::Vanished {
-            message: format!("container {name} had been started and is gone; someone removed it"),
+            message: format!("container {name} was removed externally after it started"),
         }
     }
 }

@@ -114,7 +114,7 @@ impl DockerRuntime {
                 failed => failed,
             };
             if let Err(error) = support {
-                tracing::warn!(%error, "gangs in containers share this node's network");
+                tracing::warn!(%error, "gang networks are unavailable, using host networking");
                 gang_address = None;
             }
         }
@@ -162,7 +162,7 @@ impl DockerRuntime {
             match self.adopt(attempts.clone()).await {
                 Ok(found) => return found,
                 Err(error) => {
-                    tracing::warn!(%error, "the container engine does not tell yet what it runs")
+                    tracing::warn!(%error, "failed to adopt containers, retrying")
                 }
             }
             tokio::time::sleep(RECONNECT_INTERVAL).await;
@@ -300,7 +300,7 @@ impl Shared {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
             while let Err(error) = self.daemon.refresh_capabilities().await {
-                tracing::debug!(%error, "waiting for the engine");
+                tracing::debug!(%error, "waiting for the Docker daemon");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
@@ -319,15 +319,14 @@ impl Shared {
                     // No container has a way to anything.
                     Err(_) if capabilities.bridge.is_none() => None,
                     Err(error) => Some(format!(
-                        "containers reach what a cloud tells its machines alone, as the node's credentials: {error}"
+                        "containers can reach the cloud metadata service, which exposes the node's \
+                         credentials: {error}"
                     )),
                 };
                 self.set_health_warning(trouble);
                 previous = Some((capabilities.bridge.clone(), firewall::list_rules().await));
                 if !is_first && previous != now {
-                    tracing::warn!(
-                        "somebody had removed the firewall's rules for containers: they are there again"
-                    );
+                    tracing::warn!("restored missing container firewall rules");
                 }
             }
             tokio::time::sleep(firewall::CHECK_INTERVAL).await;
@@ -359,7 +358,7 @@ impl Shared {
                 match self.daemon.kill(&name, signal).await {
                     Ok(()) => return,
                     Err(error) => {
-                        tracing::warn!(member = %key, %error, "cannot signal the container yet");
+                        tracing::warn!(member = %key, %error, "failed to signal the container, retrying");
                     }
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -390,7 +389,7 @@ impl Shared {
                     signal == Signal::Terminate && children.next().is_some_and(signals::terminate);
                 // Also before the engine is asked to: its events do not say who asked.
                 if let Err(error) = fs::write(&marker, "") {
-                    tracing::warn!(member = %key, %error, "nobody will know that this agent told it to end");
+                    tracing::warn!(member = %key, %error, "failed to write the stop marker");
                 }
                 is_sent
             }

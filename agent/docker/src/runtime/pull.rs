@@ -39,9 +39,7 @@ impl Shared {
             }
             (Err(failure), None) => Err(failure),
             (Err(failure), Some(local)) => {
-                progress.report(format!(
-                    "going on with the older {name} of this node: {failure}"
-                ));
+                progress.report(format!("using this node's older copy of {name}: {failure}"));
                 self.record_use(name, None);
                 Ok(local)
             }
@@ -60,7 +58,7 @@ impl Shared {
     /// With the id of an image that was pulled just now.
     fn record_use(&self, image: &str, pulled: Option<&str>) {
         if let Err(error) = self.pulled.record_use(image, pulled) {
-            tracing::warn!(image, %error, "nobody will know that it was used");
+            tracing::warn!(image, %error, "failed to record image use");
         }
     }
 
@@ -68,7 +66,7 @@ impl Shared {
     async fn remove_superseded(&self, image: &str) {
         let is_pinned = self.pinned().values().any(|pinned| pinned == image);
         if !is_pinned && let Err(error) = self.daemon.remove_if_untagged(image).await {
-            tracing::warn!(image, %error, "an image without a name stays");
+            tracing::warn!(image, %error, "failed to remove an untagged image");
         }
     }
 }

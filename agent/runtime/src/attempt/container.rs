@@ -81,7 +81,7 @@ impl ContainerRecord {
         };
         // Replaced by rename only, so a file that cannot be read was not written by us.
         serde_json::from_slice(&text).map(Some).map_err(|error| {
-            LaunchFailure::node(format!("{} cannot be read: {error}", path.display()))
+            LaunchFailure::node(format!("failed to parse {}: {error}", path.display()))
         })
     }
 

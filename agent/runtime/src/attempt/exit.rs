@@ -82,7 +82,7 @@ pub fn read_exit(folder: &Path) -> Option<ExitRecord> {
     let path = folder.join(EXIT);
     let exit = serde_json::from_slice(&fs::read(&path).ok()?);
     exit.inspect_err(|error| {
-        tracing::error!(path = %path.display(), %error, "the disk has damaged what says how a run ended: it is taken for lost");
+        tracing::error!(path = %path.display(), %error, "corrupt exit record, treating the run as lost");
     })
     .ok()
 }

@@ -70,7 +70,7 @@ impl LogLimiter {
                     lengths.insert(folder, length);
                 }
                 Err(error) => {
-                    tracing::warn!(folder = %folder.display(), %error, "cannot cut a log");
+                    tracing::warn!(folder = %folder.display(), %error, "failed to trim a log");
                 }
             }
         }
@@ -96,8 +96,8 @@ impl DroppedRange {
     /// The line a reader sees in place of what was dropped.
     fn marker(self) -> String {
         let reason = match self.is_burst {
-            true => "it was written faster than the node keeps up with",
-            false => "it passed the node's cap",
+            true => "it was written faster than the node's rate limit",
+            false => "it exceeded the node's size limit",
         };
         let dropped = self.length();
         format!("\n[platform: {dropped} bytes of this log were dropped here, {reason}]\n")
@@ -379,13 +379,13 @@ mod tests {
             };
             assert!(chunk.content.len() <= CHUNK_BYTES);
             let before = *begin.get_or_insert(chunk.offset) + all.len() as u64;
-            assert_eq!(chunk.offset, before, "the coordinator breaks off otherwise");
+            assert_eq!(chunk.offset, before, "offsets must be contiguous");
             all.extend_from_slice(&chunk.content);
             if chunk.end {
                 return (all, chunk.error);
             }
         }
-        panic!("the log ended without saying so");
+        panic!("the stream closed without an end chunk");
     }
 
     #[tokio::test]
@@ -464,9 +464,9 @@ mod tests {
         assert_eq!(
             markers(&text),
             2,
-            "the burst lies before the cut, which grew"
+            "expected one burst marker and one size marker"
         );
-        assert!(text.contains("dropped here, it passed the node's cap"));
+        assert!(text.contains("dropped here, it exceeded the node's size limit"));
         assert!(text.starts_with(&"a".repeat(120_000)) && text.ends_with(&"c".repeat(200_000)));
         assert!(!text.contains('\0'));
         let on_disk = fs::metadata(folder.join("log")).unwrap().blocks() * 512;

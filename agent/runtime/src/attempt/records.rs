@@ -139,7 +139,7 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
         let Some((assignment, boot)) = read(&folder, key)? else {
             // Only a crash of the machine leaves that: without the epoch nobody takes it, and a person may want it.
             if has_orphaned_data(&folder) {
-                tracing::warn!(folder = %folder.display(), "the record of an attempt is lost; its journal and log stay here");
+                tracing::warn!(folder = %folder.display(), "attempt record is lost; keeping its journal and log");
                 continue;
             }
             // The agent died before it wrote the assignment, or in the midst of removing it: nothing
@@ -253,9 +253,9 @@ fn read(folder: &Path, key: Key) -> io::Result<Option<(Assignment, String)>> {
     }
     let damaged = |reason: String| {
         let reason = format!(
-            "{} is damaged ({reason}): it says what {key} is, which may still run here, so the agent does not go on \
-             without it. End the processes that work in {folder}, move that folder away, and start the agent: it \
-             starts {key} anew. What {key} had recorded and not sent is in the folder that you moved",
+            "{} is damaged ({reason}). The agent cannot start without it, because {key} may still be running. \
+             Stop the processes running in {folder}, move that folder away, and start the agent, which \
+             restarts {key}. Any unsent data of {key} remains in the moved folder",
             path.display(),
             folder = folder.display(),
         );
@@ -273,7 +273,7 @@ fn read(folder: &Path, key: Key) -> io::Result<Option<(Assignment, String)>> {
     let record: AssignmentRecord =
         serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
     if record.assignment.key != key {
-        return Err(damaged(format!("it is of {}", record.assignment.key)));
+        return Err(damaged(format!("it belongs to {}", record.assignment.key)));
     }
     Ok(Some((record.assignment, record.boot_id)))
 }
@@ -350,6 +350,6 @@ mod tests {
         };
         assert!(matches!(exit, Exit::Lost { .. }));
         let held_us = at.boottime_us - attempt.assignment.taken_us.unwrap();
-        assert_eq!(held_us, 7_200_000_000, "not until the node was back");
+        assert_eq!(held_us, 7_200_000_000, "downtime is not counted");
     }
 }

@@ -74,7 +74,7 @@ pub(crate) async fn materialize(
         // What is half there is of no use to anybody.
         let _ = fs::remove_dir_all(&folder);
         LaunchFailure::node(format!(
-            "its secrets cannot be written to {}: {error}",
+            "failed to write secrets to {}: {error}",
             folder.display()
         ))
     })
@@ -83,7 +83,7 @@ pub(crate) async fn materialize(
 fn write(folder: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {
     if statfs(TMPFS_ROOT)?.f_type != TMPFS_MAGIC {
         return Err(io::Error::other(format!(
-            "{TMPFS_ROOT} is not in memory: mount a tmpfs there"
+            "{TMPFS_ROOT} is not a tmpfs; mount one there"
         )));
     }
     remove_folder(folder)?;
@@ -96,7 +96,7 @@ fn write(folder: &Path, values: &HashMap<String, Vec<u8>>) -> io::Result<()> {
     for (name, value) in values {
         // The coordinator lets no other name in; a file elsewhere would be worse than a run that fails.
         if name.contains('/') || name.starts_with('.') {
-            return Err(io::Error::other(format!("{name:?} is no file's name")));
+            return Err(io::Error::other(format!("invalid secret name {name:?}")));
         }
         let mut file = OpenOptions::new()
             .write(true)
@@ -168,7 +168,9 @@ fn remove_folder(folder: &Path) -> io::Result<()> {
 fn check_owner(folder: &Path) -> io::Result<()> {
     let metadata = fs::symlink_metadata(folder)?;
     if !metadata.is_dir() || metadata.uid() != rustix::process::geteuid().as_raw() {
-        return Err(io::Error::other("somebody else has put something there"));
+        return Err(io::Error::other(
+            "path exists but is not a folder owned by the agent",
+        ));
     }
     Ok(())
 }
@@ -190,7 +192,7 @@ mod tests {
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&folder), mode(&file)), (0o700, 0o400));
         write(&folder, &HashMap::new()).unwrap();
-        assert!(!file.exists(), "what was there before is gone");
+        assert!(!file.exists(), "stale secret should be removed");
         remove(&attempt).unwrap();
         assert!(!parent_folder(&attempt).exists());
         fs::create_dir(legacy_path(&attempt)).unwrap();

@@ -33,6 +33,6 @@ pub fn save(attempt: &Attempt, name: &str, value: &impl Serialize) -> io::Result
 /// For state that only a restarted agent needs: a full disk must not stop the uploads that would free it.
 pub fn save_or_warn(attempt: &Attempt, name: &str, value: &impl Serialize) {
     if let Err(error) = save(attempt, name, value) {
-        tracing::warn!(run = %attempt.key(), %error, "cannot write {name}");
+        tracing::warn!(run = %attempt.key(), %error, "failed to write {name}");
     }
 }

@@ -20,7 +20,7 @@ use std::time::SystemTime;
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     /// The store lacks it.
-    #[error("the store has no blob {0}")]
+    #[error("blob {0} not found in the store")]
     Missing(String),
     /// The store cannot be reached or broke off.
     #[error("{0}")]
@@ -96,7 +96,7 @@ impl BlobCache {
     pub async fn fetch(&self, sha256: &str) -> Result<Arc<Blob>, LaunchFailure> {
         if !is_sha256(sha256) {
             return Err(LaunchFailure::user(format!(
-                "its address {sha256:?} is not a lower-case SHA-256"
+                "invalid hash {sha256:?}: expected a lower-case SHA-256"
             )));
         }
         if let Some(blob) = self.cached(sha256) {
@@ -128,7 +128,7 @@ impl BlobCache {
         }
         outcome?;
         let blob = self.cached(sha256).ok_or_else(|| {
-            LaunchFailure::node(format!("blob {sha256} left the cache while it was fetched"))
+            LaunchFailure::node(format!("blob {sha256} was evicted while being fetched"))
         })?;
         self.evict();
         Ok(blob)
@@ -169,10 +169,10 @@ impl BlobCache {
         };
         let reason = match read {
             Ok(true) => return true,
-            Ok(false) => "its bytes are not those that were fetched".to_owned(),
+            Ok(false) => "checksum mismatch".to_owned(),
             Err(error) => error.to_string(),
         };
-        tracing::error!(path = %path.display(), reason, "the disk has damaged a blob of the cache: it is fetched anew");
+        tracing::error!(path = %path.display(), reason, "cached blob is corrupt; fetching it again");
         false
     }
 
@@ -198,14 +198,14 @@ impl BlobCache {
                     return fs::rename(&temporary, self.folder.join(sha256)).map_err(storage);
                 }
                 LaunchFailure::node(format!(
-                    "the store answered with {actual} when asked for {sha256}"
+                    "checksum mismatch: expected {sha256}, got {actual}"
                 ))
             }
             Ok(Err(error)) => storage(error),
             Err(FetchError::Missing(hash)) => LaunchFailure::user(format!(
                 "{hash} is not in the store; submit it again to upload it"
             )),
-            Err(error) => LaunchFailure::node(format!("{sha256} cannot be fetched: {error}")),
+            Err(error) => LaunchFailure::node(format!("failed to fetch {sha256}: {error}")),
         };
         let _ = fs::remove_file(&temporary);
         Err(failure)
@@ -286,7 +286,7 @@ mod tests {
         let fetch_count = || store.0.load(Ordering::SeqCst);
         assert_eq!(read(&open()).await, b"weights");
         assert_eq!(read(&open()).await, b"weights");
-        assert_eq!(fetch_count(), 1, "the next agent has it");
+        assert_eq!(fetch_count(), 1, "the cache should survive a restart");
         for (damage, restarts) in [("weightS", 1), ("", 1), ("weig", 0), ("", 0)] {
             let cache = open();
             assert_eq!(read(&cache).await, b"weights");

@@ -41,11 +41,11 @@ struct FileList {
 pub enum FileListError {
     /// No list at all.
     #[error(
-        "the list of files cannot be read: {0}; expected is {{\"files\":[{{\"path\":...,\"sha256\":...,\"size_bytes\":...}}]}}"
+        "invalid file list: {0}; expected {{\"files\":[{{\"path\":...,\"sha256\":...,\"size_bytes\":...}}]}}"
     )]
     Malformed(serde_json::Error),
     /// Longer than any list is.
-    #[error("the list of files has {size_bytes} bytes, allowed are {limit_bytes}")]
+    #[error("file list has {size_bytes} bytes; the limit is {limit_bytes}")]
     TooLong {
         /// Its length.
         size_bytes: u64,
@@ -53,7 +53,7 @@ pub enum FileListError {
         limit_bytes: u64,
     },
     /// Too many files.
-    #[error("the list names {count} files, allowed are {limit}")]
+    #[error("file list has {count} files; the limit is {limit}")]
     TooMany {
         /// Named.
         count: usize,
@@ -62,11 +62,12 @@ pub enum FileListError {
     },
     /// A path that is absolute, climbs out, or that no file system takes.
     #[error(
-        "the list names {0:?}; each file needs a plain relative path of at most {MAX_PATH_BYTES} bytes, without \"..\""
+        "invalid path {0:?} in file list: expected a plain relative path of at most {MAX_PATH_BYTES} \
+         bytes, without \"..\""
     )]
     Path(String),
     /// Bytes that nobody can have.
-    #[error("the list names {sha256:?} for {path:?}, which is no lower-case SHA-256")]
+    #[error("invalid hash {sha256:?} for {path:?} in file list: expected a lower-case SHA-256")]
     InvalidHash {
         /// The file.
         path: String,
@@ -74,10 +75,10 @@ pub enum FileListError {
         sha256: String,
     },
     /// One path for two files.
-    #[error("the list names {0:?} twice")]
+    #[error("file list contains {0:?} twice")]
     Duplicate(String),
     /// A file where a folder is needed.
-    #[error("the list names {path:?}, beneath {file:?}, which is a file itself")]
+    #[error("invalid path {path:?} in file list: its parent {file:?} is a file")]
     ParentIsFile {
         /// The inner one.
         path: String,
@@ -144,7 +145,7 @@ fn truncate(text: &str) -> String {
 pub(crate) async fn read(list: Arc<Blob>) -> Result<Vec<Artifact>, LaunchFailure> {
     let reading = move || {
         let storage = |error: io::Error| {
-            LaunchFailure::node(format!("cannot read {}: {error}", list.path().display()))
+            LaunchFailure::node(format!("failed to read {}: {error}", list.path().display()))
         };
         let mut file = fs::File::open(list.path()).map_err(storage)?;
         let size_bytes = file.metadata().map_err(storage)?.len();
@@ -196,7 +197,7 @@ async fn run_blocking<T: Send + 'static>(
 ) -> Result<T, LaunchFailure> {
     tokio::task::spawn_blocking(work)
         .await
-        .map_err(|error| LaunchFailure::node(format!("laying out files stopped: {error}")))?
+        .map_err(|error| LaunchFailure::node(format!("file copy task failed: {error}")))?
 }
 
 fn copy_blob(
@@ -210,7 +211,7 @@ fn copy_blob(
     let size_bytes = source.metadata().map_err(storage)?.len();
     if size_bytes != file.size_bytes {
         return Err(LaunchFailure::user(format!(
-            "the list says that it has {} bytes, and it has {size_bytes}",
+            "size mismatch: expected {} bytes, got {size_bytes}",
             file.size_bytes
         )));
     }
@@ -223,7 +224,7 @@ fn copy_blob(
         .and_then(|()| folder.open_with(path, OpenOptions::new().write(true).create_new(true)))
         .map_err(|error| match is_path_conflict(&error) {
             true => LaunchFailure::user(format!(
-                "the package has something else in its place ({error})"
+                "path conflicts with an entry of the package ({error})"
             )),
             false => storage(error),
         })?
@@ -233,7 +234,7 @@ fn copy_blob(
             return Ok(());
         }
     }
-    Err(LaunchFailure::node("it was given up"))
+    Err(LaunchFailure::node("file copy was cancelled"))
 }
 
 /// Whether a place cannot be had for what stands there, such as a link that leaves the folder; the rest is

@@ -176,11 +176,11 @@ mod tests {
         };
         let expected = |limit: &str| format!("a b 2 2 3 {limit}\n");
 
-        assert_eq!(run(), (expected(""), false), "nothing was laid out");
+        assert_eq!(run(), (expected(""), false), "MPS disabled");
         fs::create_dir(attempt.temporary().join(FOLDER)).unwrap();
-        assert_eq!(run(), (expected(""), false), "there is no such program");
+        assert_eq!(run(), (expected(""), false), "control program missing");
         install_fake_control(&programs, "");
-        assert_eq!(run(), (expected(""), false), "it cannot start a server");
+        assert_eq!(run(), (expected(""), false), "server fails to start");
         install_fake_control(&programs, "7");
         assert_eq!(run(), (expected("0=4032M"), true));
     }

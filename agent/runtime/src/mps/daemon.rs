@@ -56,7 +56,7 @@ impl Mps {
         let pipes = self.start(&device.id).await?;
         let pipes = pipes.as_os_str().as_encoded_bytes();
         replace(&attempt.folder, MARKER_FILE, pipes)
-            .map_err(|error| format!("it cannot be written down: {error}"))
+            .map_err(|error| format!("failed to write the MPS marker: {error}"))
     }
 
     /// The device whose part a daemon can hold an attempt to, and nothing better does.
@@ -75,7 +75,7 @@ impl Mps {
         let pipes = self.folder.join(device);
         let logs = self.logs.join(device);
         let created = [&pipes, &logs].into_iter().try_for_each(fs::create_dir_all);
-        created.map_err(|error| format!("its folders cannot be made: {error}"))?;
+        created.map_err(|error| format!("failed to create the MPS folders: {error}"))?;
         let daemon = |argument: Option<&str>| {
             let mut command = Command::new(PROGRAM);
             command
@@ -92,7 +92,7 @@ impl Mps {
             // Somebody else may have started it meanwhile, and then this one says that it cannot.
             succeeds(daemon(Some("-d")), "").await?;
             if !succeeds(daemon(None), PING_COMMAND).await? {
-                return Err(format!("{PROGRAM} does not start; see {}", logs.display()));
+                return Err(format!("{PROGRAM} failed to start; see {}", logs.display()));
             }
         }
         Ok(pipes)
@@ -104,7 +104,7 @@ async fn succeeds(mut command: Command, input: &str) -> Result<bool, String> {
     match subprocess::run(&mut command, input).await {
         Ok(output) => Ok(output.status.success()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err(format!("{PROGRAM} is not there"))
+            Err(format!("{PROGRAM} not found"))
         }
         Err(error) => Err(format!("{PROGRAM}: {error}")),
     }

@@ -57,7 +57,7 @@ impl InstalledPackages {
     pub fn record(&self, attempt: &Attempt) {
         let record = serde_json::json!({"k": "provenance", "provenance": self});
         if let Err(error) = journal::record(attempt, "packages", record) {
-            tracing::warn!(run = %attempt.key(), %error, "cannot record the package versions");
+            tracing::warn!(run = %attempt.key(), %error, "failed to record package versions");
         }
     }
 }

@@ -531,7 +531,10 @@ mod tests {
         assert_eq!(digests(), first);
         place.write("ours/model.py", "2");
         let second = digests();
-        assert_eq!(second[0], first[0], "code states no dependencies");
+        assert_eq!(
+            second[0], first[0],
+            "source code must not affect the dependency digest"
+        );
         assert_ne!(second[1], first[1]);
         for (changed, text) in [("base.txt", "numpy<2"), ("pyproject.toml", "[project]")] {
             let before = digests();

@@ -124,9 +124,8 @@ impl EnvironmentBuilder {
         let is_uv_skipped = uv.is_none() && self.uv().await.is_some();
         let created = create(uv, python, environment, attempt, &log).await;
         created.map_err(|failure| match is_uv_skipped {
-            true => failure.with_prefix(
-                "uv cannot keep to the indexes that the policy binds packages to, and pip",
-            ),
+            true => failure
+                .with_prefix("pip (used because uv cannot enforce the policy's package indexes)"),
             false => failure,
         })?;
         if uv.is_none()
@@ -257,9 +256,7 @@ fn write_constraints(folder: &Path, constraints: &[String]) -> io::Result<PathBu
 }
 
 fn sandbox_failure(error: &io::Error) -> LaunchFailure {
-    LaunchFailure::node(format!(
-        "what installs packages cannot be kept from the platform's files: {error}"
-    ))
+    LaunchFailure::node(format!("failed to sandbox the package installer: {error}"))
 }
 
 /// A list that the installer can read: comments may have any encoding, and installers want UTF-8 there too. Where one has
@@ -361,12 +358,12 @@ async fn create(
     let patterns = ["ensurepip is not", "No module named ensurepip"];
     if patterns.iter().any(|pattern| tail.contains(pattern)) {
         return Err(LaunchFailure::user(
-            "this node cannot make virtual environments, for Python's ensurepip is not there: install \
-             python3-venv (or uv) on the nodes, or bring your own with --image",
+            "cannot create a virtual environment because Python's ensurepip is missing: install python3-venv \
+             (or uv) on the nodes, or use --image",
         ));
     }
     Err(LaunchFailure::node(format!(
-        "cannot make a virtual environment with {}: {tail}",
+        "failed to create a virtual environment with {}: {tail}",
         python.program.display()
     )))
 }
@@ -392,7 +389,7 @@ async fn remove_projects(
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(LaunchFailure::node(format!(
-            "cannot tell which projects of the folder were installed: {}",
+            "failed to list the installed local projects: {}",
             stderr.trim()
         )));
     }

@@ -60,12 +60,13 @@ impl Python {
             .stdin(Stdio::null())
             .output()
             .await
-            .map_err(|error| format!("{name} does not run on this node: {error}"))?;
+            .map_err(|error| format!("failed to run {name} on this node: {error}"))?;
         if !output.status.success() {
-            return Err(format!("{name} on this node ended with {}", output.status));
+            return Err(format!("{name} on this node failed with {}", output.status));
         }
-        serde_json::from_slice(&output.stdout)
-            .map_err(|error| format!("{name} on this node does not say what it is: {error}"))
+        serde_json::from_slice(&output.stdout).map_err(|error| {
+            format!("{name} on this node returned invalid interpreter information: {error}")
+        })
     }
 
     /// An environment fits only a Python of which this is equal.

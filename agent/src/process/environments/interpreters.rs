@@ -65,7 +65,7 @@ impl InterpreterCache {
                 fs::write(&file, entry)
             });
         if let Err(error) = written {
-            tracing::warn!(%error, "the next agent has to ask Python again what it is");
+            tracing::warn!(%error, "failed to cache interpreter information");
         }
         Ok(entry.python)
     }
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(
             [query(&shim).await, query(&shim).await],
             [1, 0],
-            "chosen anew"
+            "version changed"
         );
         wrapper(&shim, &call_log);
         assert_eq!([query(&shim).await, query(&shim).await], [1, 0], "upgraded");

@@ -141,9 +141,10 @@ impl Environments {
                 .await
                 .map(Some);
         };
-        let python = self.builder.python().await.map_err(|error| {
-            LaunchFailure::node(format!("requirements need Python, and {error}"))
-        })?;
+        let python =
+            self.builder.python().await.map_err(|error| {
+                LaunchFailure::node(format!("requirements need Python: {error}"))
+            })?;
         let pip = match self.builder.uv_for(attempt).await {
             // It leaves pip out of what it makes.
             Some(_) => self.pip(python, attempt, progress).await,
@@ -165,7 +166,7 @@ impl Environments {
         );
         let (folder, packages) = (environment.clone(), python.packages.clone());
         if let Err(error) = blocking(move || bytecode::link(&folder, &packages, &cache)).await {
-            tracing::warn!(run = %attempt.key(), %error, "cannot set up the bytecode cache");
+            tracing::warn!(run = %attempt.key(), %error, "failed to set up the bytecode cache");
         }
         let shared = BaseLayer::environment(&environment, python).with_fallback(pip);
         if own.exists() {
@@ -204,7 +205,7 @@ impl Environments {
             let (interpreter, folder) = (python.clone(), self.folder.join(NODE));
             let shared = blocking(move || BaseLayer::node(&interpreter, is_same, &folder)).await;
             shared
-                .inspect_err(|error| tracing::warn!(%error, "runs install into the node's Python"))
+                .inspect_err(|error| tracing::warn!(%error, "failed to prepare overlays; runs will install into the node's Python"))
         };
         let shared = self.node.get_or_try_init(inspect).await.ok()?;
         Some((python, shared))
@@ -271,7 +272,7 @@ impl Environments {
             Ok(environment)
         } else {
             Err(LaunchFailure::node(format!(
-                "the environment {} was removed while it was built",
+                "environment {} was removed during its build",
                 environment.display()
             )))
         }
@@ -291,7 +292,7 @@ impl Environments {
         };
         let created = self.pip.get_or_init(|| async {
             built.await.unwrap_or_else(|failure| {
-                tracing::warn!(%failure, "runs have no pip in their environments");
+                tracing::warn!(%failure, "failed to install pip; it will be unavailable to runs");
                 BaseLayer::default()
             })
         });

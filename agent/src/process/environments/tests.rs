@@ -300,7 +300,10 @@ async fn pinned_environment_survives_restart_until_run_ends() {
 
     fs::remove_dir_all(&long.folder).unwrap();
     fixture.ensure(&fixture.attempt(3, "# three\n")).await;
-    assert!(!environment.exists(), "nobody holds it any more");
+    assert!(
+        !environment.exists(),
+        "unpinned environment should be evicted"
+    );
     assert!(second.join(COMPLETE_MARKER).exists(), "used within a day");
 }
 
@@ -332,7 +335,10 @@ async fn orphaned_installer_is_killed_before_rebuild() {
     fixture.ensure(&fixture.attempt(2, "# one\n")).await;
     assert!(!environment.join("torn").exists());
     assert!(!orphan.wait().unwrap().success());
-    assert!(unrelated.try_wait().unwrap().is_none(), "another's goes on");
+    assert!(
+        unrelated.try_wait().unwrap().is_none(),
+        "unrelated installer should survive"
+    );
     orphans::kill_installers(&fixture.folder.path().join("elsewhere")).unwrap();
     unrelated.wait().unwrap();
 }
@@ -349,7 +355,7 @@ async fn build_waits_for_other_process_holding_lock() {
     let build = fixture.environments.ensure(&attempt, None, &progress);
     tokio::pin!(build);
     let event = tokio::select! {
-        _ = &mut build => panic!("it did not wait"),
+        _ = &mut build => panic!("the build should wait for the lock"),
         event = receiver.recv() => event.unwrap(),
     };
     assert!(format!("{event:?}").contains("waiting for another run"));
@@ -357,7 +363,7 @@ async fn build_waits_for_other_process_holding_lock() {
     fs::write(environment.join(COMPLETE_MARKER), b"").unwrap();
     drop(other);
     build.await.unwrap();
-    assert!(receiver.try_recv().is_err(), "nothing was installed");
+    assert!(receiver.try_recv().is_err(), "nothing should be installed");
 }
 
 /// The lock on an environment, as another process has it.
@@ -381,7 +387,10 @@ async fn eviction_skips_environment_being_pinned() {
 
     drop(other);
     fixture.ensure(&fixture.attempt(3, "# three\n")).await;
-    assert!(!environment.exists(), "nobody wants it any more");
+    assert!(
+        !environment.exists(),
+        "unlocked environment should be evicted"
+    );
 }
 
 #[tokio::test]
@@ -393,7 +402,10 @@ async fn environment_being_evicted_is_rebuilt() {
     let attempt = fixture.attempt(2, "# one\n");
     let build = fixture.ensure(&attempt);
     tokio::pin!(build);
-    assert!(futures::poll!(&mut build).is_pending(), "it did not wait");
+    assert!(
+        futures::poll!(&mut build).is_pending(),
+        "the build should wait for the lock"
+    );
     assert!(!attempt.folder.join(PIN_FILE).exists());
     fs::remove_dir_all(&environment).unwrap();
     drop(other);

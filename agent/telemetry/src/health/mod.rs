@@ -96,14 +96,15 @@ fn detect_faults(
         };
         description.truncate(MAX_NAMED_PROCESSES);
         let message = format!(
-            "it is used beside the platform, by {}{more}",
+            "in use outside the platform by {}{more}",
             description.join(", ")
         );
         faults.push(Fault::new(Some(device), OFF_PLATFORM, message));
     }
     for hung in problems.hung {
         let message = format!(
-            "process {} of {} was killed, and hangs in the kernel with all that it holds: restart the node, and see dmesg",
+            "process {} of {} was killed but is stuck in the kernel and still holds the GPU: check dmesg and \
+             restart the node",
             hung.process, hung.key
         );
         faults.push(Fault::new(Some(&hung.device), "driver", message));
@@ -113,26 +114,26 @@ fn detect_faults(
         && host.is_disk_full()
     {
         let message = format!(
-            "{free_mib} MiB are free of the disk with the agent's folder, which has {total_mib}: make room there"
+            "only {free_mib} of {total_mib} MiB are free on the disk with the agent's folder: free up space"
         );
         faults.push(Fault::new(None, "disk-full", message));
     } else if let Some(folder) = &sample.full_folder {
         let message = format!(
-            "the disk with {} is nearly full, where the container engine keeps its data: make room there",
+            "the disk with Docker's data folder {} is nearly full: free up space",
             folder.display()
         );
         faults.push(Fault::new(None, "disk-full", message));
     }
     let is_unknown = |device: &DeviceSample| device.condition == DeviceCondition::Unknown;
     if sample.devices.iter().any(is_unknown) {
-        let message = "the NVIDIA driver does not answer, and nobody watches how much memory of its GPUs runs hold: see \
-                     dmesg and nvidia-smi, and restart the node if it lasts";
+        let message = "the NVIDIA driver is not responding, so GPU memory use is not monitored: see dmesg and nvidia-smi, \
+         and restart the node if this persists";
         faults.push(Fault::new(None, "driver-hangs", message.to_owned()));
     }
     if sample.missing_devices > 0 {
         let describe = |gpu: &UnusableGpu| format!("{}: {}", gpu.what, gpu.remedy);
         let reason = match sample.unusable.is_empty() {
-            true => "the driver does not offer them: see dmesg and nvidia-smi".to_owned(),
+            true => "the driver does not list them: see dmesg and nvidia-smi".to_owned(),
             false => sample
                 .unusable
                 .iter()
@@ -141,7 +142,7 @@ fn detect_faults(
                 .join("; "),
         };
         let message = format!(
-            "{} GPUs of this node are of no use: {reason}. Then: systemctl reload platform-agent",
+            "{} GPUs of this node are unusable: {reason}. Then: systemctl reload platform-agent",
             sample.missing_devices
         );
         faults.push(Fault::new(None, "missing-devices", message));
@@ -173,42 +174,42 @@ fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
     if sample.condition == DeviceCondition::Lost {
         faults.push(fatal(
             "off-bus",
-            format!("it fell off the bus: {RESTART}"),
+            format!("the GPU fell off the bus: {RESTART}"),
             0,
         ));
     }
     if sample.condition == DeviceCondition::Unresponsive {
         let message = format!(
-            "it does not answer the driver: see dmesg, and {}",
+            "the GPU is not responding: see dmesg, and {}",
             reset_instructions(board)
         );
         faults.push(Fault::new(device, "silent", message));
     }
     let value = |quantity| sample.value(quantity).unwrap_or(0.0);
     if value(Quantity::RemapFailed) > 0.0 {
-        let message = format!("a row of its memory could not be replaced: {REPLACE}");
+        let message = format!("memory row remapping failed: {REPLACE}");
         faults.push(Fault::new(device, "remap-failed", message));
     }
     if sample.lacks_process_memory {
-        let message = "the driver does not tell how much of its memory each program holds, so watching does not see \
-                     whether runs that share it keep to their parts: give them whole GPUs, or update the driver";
+        let message = "the driver does not report per-process memory, so polling cannot enforce memory caps on this GPU: \
+         allocate whole GPUs, or update the driver";
         faults.push(Fault::new(device, "memory-hidden", message.to_owned()));
     }
     if sample.lacks_fabric {
-        let message = "it is not joined to the node's NVSwitches, and CUDA fails there (error 802, system not yet \
-                     initialized): start nvidia-fabricmanager, of the driver's very version, and see its log";
+        let message = "the GPU has not joined the NVSwitch fabric, so CUDA fails (error 802, system not yet initialized): \
+         start the nvidia-fabricmanager version that matches the driver, and see its log";
         faults.push(Fault::new(device, "driver", message.to_owned()));
     }
     if value(Quantity::UncorrectedErrors) > 0.0 {
         let message = format!(
-            "its memory had errors that ECC could not mend: {} when nothing runs there",
+            "the GPU had uncorrectable ECC errors: {} when it is idle",
             reset_instructions(board)
         );
         faults.push(Fault::new(device, "ecc", message));
     }
     if let Some(action) = Remedy::from_recovery_action(value(Quantity::RecoveryAction)) {
         let message = format!(
-            "the driver asks for its recovery: {}",
+            "the driver requests recovery of the GPU: {}",
             action.instructions(board)
         );
         faults.push(Fault {
@@ -217,7 +218,7 @@ fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
         });
     } else if value(Quantity::RowsPending) > 0.0 || value(Quantity::PagesPending) > 0.0 {
         let message = format!(
-            "parts of its memory wait to be replaced: {} when nothing runs there",
+            "the GPU has pending row remapping or page retirement: {} when it is idle",
             reset_instructions(board)
         );
         faults.push(Fault::new(device, "reset-pending", message));
@@ -229,7 +230,7 @@ fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
     )]
     let throttled = value(Quantity::ThrottleReasons) as u64;
     if throttled & THERMAL_SLOWDOWN != 0 {
-        let message = "it is slowed down, for it is too hot: look at fans and air".to_owned();
+        let message = "the GPU is thermally throttled: check fans and airflow".to_owned();
         faults.push(Fault::new(device, "too-hot", message));
     }
     for (xid, times) in &sample.errors {
@@ -249,7 +250,7 @@ fn device_faults(sample: &DeviceSample) -> Vec<Fault> {
                 ..Fault::new(
                     device,
                     &name,
-                    format!("the driver told of XID {xid}: {LOOK_UP}"),
+                    format!("the driver reported XID {xid}: {LOOK_UP}"),
                 )
             },
         });
@@ -706,7 +707,8 @@ mod tests {
         assert_eq!(update(0, 5), (false, vec![]));
         assert_eq!(update(9, 6), (false, vec![]));
         assert_eq!(update(9, 10), (false, vec![]));
-        let message = "it is used beside the platform, by job-0 of ben, job-1 of ben, job-2 of ben and 6 more";
+        let message =
+            "in use outside the platform by job-0 of ben, job-1 of ben, job-2 of ben and 6 more";
         assert_eq!(update(9, 11), (true, vec![message.to_owned()]));
         assert_eq!(update(9, 12), (false, vec![message.to_owned()]));
     }
@@ -810,7 +812,9 @@ mod tests {
         assert!(contained.explain(&["GPU-1"], at(2)).is_some());
         assert!(contained.reported().all(|(fault, _)| !fault.needs_reset));
         let explained = faults.explain(&["GPU-0", "GPU-1"], at(3));
-        assert!(explained.is_some_and(|reason| reason.starts_with("GPU-1: it fell off the bus")));
+        assert!(
+            explained.is_some_and(|reason| reason.starts_with("GPU-1: the GPU fell off the bus"))
+        );
         assert_eq!(faults.explain(&["GPU-2"], at(3)), None);
         assert_eq!(faults.explain(&["GPU-1"], at(62)), None);
         // Another one of the same burst.

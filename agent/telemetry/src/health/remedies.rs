@@ -4,8 +4,8 @@
 pub(super) const RESTART: &str =
     "restart the node; if it happens again, the device or its slot is broken";
 pub(super) const REPLACE: &str = "replace the device";
-const WAIT: &str = "nothing is to be done unless it happens again: then replace the device";
-pub(super) const LOOK_UP: &str = "NVIDIA's catalogue of XID errors says what to do";
+const WAIT: &str = "no action is needed; replace the device if the error recurs";
+pub(super) const LOOK_UP: &str = "see NVIDIA's XID error catalogue";
 
 /// What a person does about an error of a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,30 +45,22 @@ pub(super) fn reset_instructions(board: &str) -> String {
 pub(super) const FATAL_XIDS: [(u64, &str, Remedy); 17] = {
     use Remedy::{Reset, Restart, Wait};
     [
-        (46, "it stopped working", Reset),
-        (48, "its memory has errors that cannot be mended", Reset),
-        (62, "its controller halted", Reset),
-        (64, "a row of its memory could not be replaced", Reset),
-        (79, "it fell off the bus", Restart),
-        (94, "an error of its memory ended the program there", Wait),
-        (
-            95,
-            "errors of its memory reached more than one program",
-            Reset,
-        ),
-        (109, "it could not be taken from a program", Reset),
-        (110, "its own guard saw a fault", Reset),
-        (119, "its own processor does not answer", Reset),
-        (120, "its own processor failed", Reset),
-        (136, "an NVLink of it could not be trained", Reset),
-        (140, "its memory had errors that nothing mended", Reset),
-        (143, "it could not be started", Reset),
-        (155, "its NVLinks had an error", Reset),
-        (
-            156,
-            "a part of it that is broken waits to be replaced by a spare one",
-            Reset,
-        ),
-        (158, "it does not answer in time", Reset),
+        (46, "the GPU stopped processing", Reset),
+        (48, "the GPU had a double-bit ECC error", Reset),
+        (62, "the GPU's microcontroller halted", Reset),
+        (64, "the GPU failed to remap a memory row", Reset),
+        (79, "the GPU fell off the bus", Restart),
+        (94, "a contained memory error killed the program", Wait),
+        (95, "the GPU had an uncontained memory error", Reset),
+        (109, "the GPU timed out on a context switch", Reset),
+        (110, "the GPU had a security fault", Reset),
+        (119, "the GPU System Processor (GSP) timed out", Reset),
+        (120, "the GPU System Processor (GSP) failed", Reset),
+        (136, "the GPU failed NVLink training", Reset),
+        (140, "the GPU had an unrecovered ECC error", Reset),
+        (143, "the GPU failed to initialize", Reset),
+        (155, "the GPU had an NVLink error", Reset),
+        (156, "the GPU has a faulty unit pending retirement", Reset),
+        (158, "the GPU had a fatal timeout", Reset),
     ]
 };

@@ -58,7 +58,7 @@ impl<'nvml> PendingBoard<'nvml> {
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(number, %error, "no thread for a device");
+            tracing::warn!(number, %error, "failed to spawn the GPU worker thread");
         }
         Self { queries, opened }
     }
@@ -164,7 +164,7 @@ impl<'nvml> Board<'nvml> {
                     handle,
                 }),
                 Err(error) => {
-                    tracing::warn!(number, %error, "a device cannot be described and is left out");
+                    tracing::warn!(number, %error, "skipping device: failed to read its properties");
                     unusable.push(UnusableGpu::from_error(number, &error));
                     None
                 }
@@ -242,7 +242,7 @@ impl<'nvml> Board<'nvml> {
     /// Has the driver hold a control group to so much memory of a device.
     pub fn limit(&self, device: &str, cgroup: &Path, limit_mib: u64) -> Result<(), String> {
         let found = self.device(device);
-        let found = found.ok_or_else(|| format!("there is no device {device}"))?;
+        let found = found.ok_or_else(|| format!("device {device} not found"))?;
         raw::limit_memory(&found.handle, cgroup, limit_mib << 20).map_err(|error| error.to_string())
     }
 }

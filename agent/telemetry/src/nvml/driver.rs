@@ -88,7 +88,7 @@ impl<'nvml> Driver<'nvml> {
             match opening.finish(deadline) {
                 Ok(worker) => boards.push(worker),
                 Err(error) => {
-                    tracing::warn!(number, %error, "a device cannot be opened and is left out");
+                    tracing::warn!(number, %error, "skipping GPU: failed to open it");
                     unusable.push(UnusableGpu::from_error(number, &error));
                 }
             }
@@ -99,7 +99,7 @@ impl<'nvml> Driver<'nvml> {
             if board.is_mig_without_instances() {
                 tracing::warn!(
                     board = board.uuid,
-                    "a device is in MIG mode, and cut into no instance"
+                    "GPU is in MIG mode but has no instances"
                 );
                 empty_mig.insert(board.uuid.clone(), board.number);
             }
@@ -238,8 +238,8 @@ impl<'nvml> Driver<'nvml> {
             self.query_boards(has_device, move |board| board.limit(&id, &group, limit_mib));
         let (_, response) = responses
             .pop()
-            .ok_or_else(|| format!("there is no device {device}"))?;
-        response.unwrap_or_else(|| Err("the device does not answer".to_owned()))
+            .ok_or_else(|| format!("device {device} not found"))?;
+        response.unwrap_or_else(|| Err("the device is not responding".to_owned()))
     }
 
     /// Asks boards all at once. One that does not answer in time is asked no more until it has.
@@ -293,7 +293,7 @@ impl<'nvml> Driver<'nvml> {
                 }
             }
         }
-        'anew: while !supported.is_empty() {
+        'retry: while !supported.is_empty() {
             let Ok(mut events) = self.nvml.create_event_set() else {
                 return;
             };
@@ -301,11 +301,11 @@ impl<'nvml> Driver<'nvml> {
                 match board.handle.register_events(ERRORS, events) {
                     Ok(extended) => events = extended,
                     Err(error) => {
-                        tracing::warn!(board = board.uuid, %error, "critical errors of a device are not told of");
+                        tracing::warn!(board = board.uuid, %error, "failed to register the GPU for XID events");
                         self.resubscribe_at
                             .insert(board.uuid.clone(), now + RESUBSCRIBE_DELAY);
                         supported.remove(position);
-                        continue 'anew;
+                        continue 'retry;
                     }
                 }
             }
@@ -338,7 +338,7 @@ impl<'nvml> Driver<'nvml> {
                 Err(error) => {
                     // As where a board is lost: the next set is without it.
                     if !std::mem::replace(&mut self.event_poll_failed, true) {
-                        tracing::warn!(%error, "critical errors of devices cannot be heard, and are asked for anew");
+                        tracing::warn!(%error, "failed to poll XID events: resubscribing");
                     }
                     self.events = None;
                     return;
@@ -347,7 +347,7 @@ impl<'nvml> Driver<'nvml> {
             let raw::XidEvent { xid, instance, .. } = event;
             let board = board_of(&self.boards, &event.board);
             let uuid = board.map(|board| &board.uuid);
-            tracing::warn!(board = ?uuid, ?instance, xid, "the driver tells of a critical error");
+            tracing::warn!(board = ?uuid, ?instance, xid, "the driver reported an XID error");
             let is_affected = |one: &&NvmlDevice<'_>| match (one.instance, instance) {
                 (Some(own), Some(named)) if xid != XID_UNCONTAINED => own.is_within(named),
                 _ => true,

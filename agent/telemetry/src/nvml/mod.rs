@@ -36,8 +36,7 @@ const REOPEN_TIMEOUT: Duration = Duration::from_secs(12);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 /// A library that is being upgraded is there again within minutes.
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(10);
-const VERSION_MISMATCH: &str = "the NVIDIA driver in the kernel and its library are of two versions, as after an upgrade: \
-                        restart the node";
+const VERSION_MISMATCH: &str = "the NVIDIA kernel driver and its library have different versions, probably after an upgrade: restart the node";
 /// Version of the driver in the kernel.
 const KERNEL_DRIVER_VERSION_PATH: &str = "/sys/module/nvidia/version";
 
@@ -216,7 +215,7 @@ impl NvmlThread {
         if let Some(folder) = cache_folder
             && let Err(error) = boot_state::write(folder, INVENTORY_FILE, &opened.inventory)
         {
-            tracing::warn!(%error, "cannot write down which devices there are");
+            tracing::warn!(%error, "failed to persist the device inventory");
         }
         Ok(opened)
     }
@@ -245,7 +244,7 @@ impl NvmlThread {
                 )
             });
         if let Err(error) = spawned {
-            return Err(format!("its devices cannot be read: {error}").into());
+            return Err(format!("failed to spawn the NVML thread: {error}").into());
         }
         let (inventory, overdue, problem) = match inventory.recv_timeout(timeouts.open) {
             Ok(Ok(inventory)) => {
@@ -263,17 +262,19 @@ impl NvmlThread {
             Ok(Err(error))
                 if cached.is_none() && !matches!(error, NvmlError::LibRmVersionMismatch) =>
             {
-                tracing::info!(%error, "no NVIDIA driver answers; this node has no devices");
+                tracing::info!(%error, "no NVIDIA driver is available; this node has no GPUs");
                 return Err(NoDevices::default());
             }
             no_inventory => {
                 let problem = match no_inventory {
                     Ok(Err(NvmlError::LibRmVersionMismatch)) => VERSION_MISMATCH.to_owned(),
                     Ok(Err(error)) => format!(
-                        "the NVIDIA driver cannot be used any more ({error}): see dmesg, or wait for its upgrade to end"
+                        "the NVIDIA driver is no longer usable ({error}): see dmesg, or wait for its upgrade \
+                         to finish"
                     ),
                     Ok(Ok(_)) | Err(_) => format!(
-                        "the NVIDIA driver did not answer within {} s: see dmesg and nvidia-smi, then restart the agent",
+                        "the NVIDIA driver did not respond within {} s: see dmesg and nvidia-smi, then \
+                         restart the agent",
                         timeouts.open.as_secs()
                     ),
                 };
@@ -390,7 +391,7 @@ impl NvmlThread {
         limit_mib: u64,
     ) -> Result<(), String> {
         self.run_query(move |driver| driver.limit(&device, &cgroup, limit_mib))
-            .unwrap_or_else(|| Err("the driver does not answer".to_owned()))
+            .unwrap_or_else(|| Err("the driver is not responding".to_owned()))
     }
 
     fn run_query<T: Send + 'static>(
@@ -420,7 +421,7 @@ impl NvmlThread {
             }
             Err(_) => {
                 tracing::warn!(
-                    "the NVIDIA driver did not answer within {:?}; its devices are unknown until it does",
+                    "the NVIDIA driver did not respond within {:?}; GPU state is unknown until it does",
                     self.timeout
                 );
                 worker.overdue = Some(done_receiver);

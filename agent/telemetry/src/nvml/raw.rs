@@ -1,6 +1,6 @@
 //! What the wrapper of NVML does not have.
 
-#![allow(unsafe_code, reason = "they go to a C library by hand")]
+#![allow(unsafe_code, reason = "FFI calls into NVML")]
 
 use nvml_wrapper::Device;
 use nvml_wrapper::enum_wrappers::device::TemperatureSensor;

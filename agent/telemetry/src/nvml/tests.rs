@@ -68,12 +68,12 @@ fn machine(boards: &[Value]) -> Value {
 }
 
 fn sample_of(nvml: &NvmlThread, device: &str) -> DeviceSample {
-    let reading = nvml.read().expect("the driver answers");
+    let reading = nvml.read().expect("the driver should respond");
     let found = reading
         .devices
         .into_iter()
         .find(|entry| entry.device == device);
-    found.expect("a device that was there stays in the list")
+    found.expect("a known device should stay in the list")
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn reads_supported_quantities_and_omits_the_rest() {
         "uuid": "GPU-2", "name": "Tesla T4", "memory_mib": 15_360, "utilization_percent": 0,
     });
     let library = Library::new(&machine(&[board(1), plain])).unwrap();
-    let nvml = open(&library).expect("two devices");
+    let nvml = open(&library).expect("both devices should open");
     assert_eq!(nvml.driver_version(), "580.95.05, CUDA 13.0");
     let models: Vec<_> = nvml
         .devices()
@@ -180,7 +180,7 @@ fn nvlink_rate_requires_two_samples() {
     // In KiB, as the driver counts.
     later["fields"]["138"] = (3 + 1_000).into();
     library.set_script(&machine(&[later])).unwrap();
-    let rate = sent().expect("a rate");
+    let rate = sent().expect("the second sample should have a rate");
     assert!(
         rate >= 1_024_000.0 / started.elapsed().as_secs_f64(),
         "{rate}"
@@ -256,7 +256,10 @@ fn lost_gpu_does_not_affect_other_gpus() {
 fn wait_until_responsive(nvml: &NvmlThread, device: &str) {
     let started = Instant::now();
     while sample_of(nvml, device).condition != DeviceCondition::Responsive {
-        assert!(started.elapsed() < TIMEOUT, "it answers again");
+        assert!(
+            started.elapsed() < TIMEOUT,
+            "timed out waiting for the device to respond"
+        );
         thread::yield_now();
     }
 }
@@ -271,7 +274,7 @@ fn returns_during_hang(library: &Library, healthy: &Value, queries: impl FnOnce(
         });
         let returned = is_done.recv_timeout(TIMEOUT);
         library.set_script(healthy).unwrap();
-        returned.expect("no query waits for the call that hangs");
+        returned.expect("queries should not block on the hung call");
     });
 }
 
@@ -387,7 +390,10 @@ fn uses_cached_inventory_while_driver_is_unavailable() {
     library.set_script(&script).unwrap();
     let started = Instant::now();
     while nvml.read().is_none() {
-        assert!(started.elapsed() < TIMEOUT, "it answers at last");
+        assert!(
+            started.elapsed() < TIMEOUT,
+            "timed out waiting for the driver to respond"
+        );
         thread::yield_now();
     }
     assert_eq!(nvml.problem(), None);
@@ -599,7 +605,7 @@ fn reports_library_version_mismatch_with_remedy() {
     script["fails"] = json!({"nvmlInit_v2": 18});
     let library = Library::new(&script).unwrap();
     let error = open_with_cache(&library, TIMEOUT, None).unwrap_err();
-    let reason = error.problem.expect("a reason");
+    let reason = error.problem.expect("the mismatch should be reported");
     assert!(reason.contains("restart the node"), "{reason}");
 }
 
@@ -736,13 +742,13 @@ fn sets_cgroup_memory_limit_on_supporting_driver() {
     let limit = || nvml.limit("GPU-1".to_owned(), group.clone(), 20_480);
     assert!(
         limit().is_err_and(|reason| !reason.is_empty()),
-        "no such group"
+        "the cgroup does not exist yet"
     );
     fs::create_dir(&group).unwrap();
     fs::write(group.join("cgroup.procs"), "").unwrap();
     assert!(
         limit().is_err(),
-        "nobody has handed the controller on to it"
+        "the dmem controller is not enabled for the cgroup"
     );
     fs::write(group.join("dmem.max"), "").unwrap();
     limit().unwrap();
@@ -791,10 +797,10 @@ fn reports_cause_and_remedy_for_unusable_gpus() {
         ),
         (
             with("slices", json!([])),
-            "cut into no instance",
+            "has no instances",
             "nvidia-smi mig -i 0 -cgi",
         ),
-        (fails(4), "this user's", "as root"),
+        (fails(4), "permission denied", "as root"),
         (fails(16), "reset", "--gpu-reset -i 0"),
         (fails(999), "cannot be used", "dmesg"),
     ] {
@@ -802,7 +808,7 @@ fn reports_cause_and_remedy_for_unusable_gpus() {
         let none = open_with_cache(&alone, TIMEOUT, None).unwrap_err();
         assert_eq!((none.problem, none.missing), (None, 1), "{what}");
         let library = Library::new(&machine(&[faulty, board(2)])).unwrap();
-        let nvml = open(&library).expect("the other one is there");
+        let nvml = open(&library).expect("the healthy GPU should open");
         assert_eq!((nvml.devices().len(), nvml.missing()), (1, 1), "{what}");
         assert_eq!(nvml.unusable(), &none.unusable);
         let unusable = nvml.unusable().first().unwrap();

@@ -35,13 +35,14 @@ const DEFAULT_MEMORY_GIB: [(&str, u64); 18] = [
     ("RTX-A6000", 48),
 ];
 
-const SYNTAX_HINT: &str = "write COUNTxMODEL-MEMORYG, such as 8xA100-80G, 1xH100-80G or 4xT4 (a known model needs no memory), and /N behind it for NVLink islands of N";
+const SYNTAX_HINT: &str = "use COUNTxMODEL-MEMORYG, such as 8xA100-80G, 1xH100-80G or 4xT4 (memory is optional for known models), and \
+ append /N for NVLink islands of N";
 
 /// Why a description of simulated devices was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SimulatedDevicesError {
     /// Not of the form at all.
-    #[error("devices {0:?} are not of the form; {SYNTAX_HINT}")]
+    #[error("invalid devices {0:?}; {SYNTAX_HINT}")]
     Syntax(String),
     /// The count is not a number, or out of range.
     #[error("devices {value:?}: count {count:?} must be 1 to {MAX_DEVICES}; {SYNTAX_HINT}")]
@@ -71,7 +72,7 @@ pub enum SimulatedDevicesError {
     },
     /// The size of islands does not divide the devices.
     #[error(
-        "devices {value:?}: islands of {island:?} must divide its {count} devices; {SYNTAX_HINT}"
+        "devices {value:?}: island size {island:?} must divide the device count {count}; {SYNTAX_HINT}"
     )]
     Island {
         /// What was given.

@@ -30,12 +30,12 @@ pub(crate) fn read(path: &Path) -> Readings {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot read what simulated devices are used");
+            tracing::warn!(path = %path.display(), %error, "failed to read simulated device readings");
             return Readings::new();
         }
     };
     serde_json::from_str(&text).unwrap_or_else(|error| {
-        tracing::warn!(path = %path.display(), %error, "what simulated devices are used is not understood");
+        tracing::warn!(path = %path.display(), %error, "failed to parse simulated device readings");
         Readings::new()
     })
 }
@@ -71,11 +71,11 @@ mod tests {
 
     #[test]
     fn reports_only_readings_present_in_file() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("failed to create a temporary folder");
         let path = folder.path().join("readings.json");
         let devices = simulated::devices("rig", &["3xT4".parse().expect("devices")]);
         let used = |text: &str| -> Vec<_> {
-            std::fs::write(&path, text).expect("written");
+            std::fs::write(&path, text).expect("failed to write the readings file");
             let readings = read(&path);
             devices
                 .iter()
@@ -100,7 +100,7 @@ mod tests {
         for text in ["", "{", "[]", r#"{"0": {"use": 3}}"#, r#"{"7": {}}"#] {
             assert_eq!(used(text), [unread; 3], "{text:?}");
         }
-        std::fs::remove_file(&path).expect("removed");
+        std::fs::remove_file(&path).expect("failed to remove the readings file");
         assert!(read(&path).is_empty());
     }
 }

@@ -64,22 +64,25 @@ pub async fn call(
         stream.flush().await?;
         output.clear();
         input.reserve(4096);
-        ensure!(stream.read_buf(&mut input).await? > 0, "no answer");
+        ensure!(
+            stream.read_buf(&mut input).await? > 0,
+            "connection closed before the response"
+        );
         let mut unread = &input[..];
         while let Some((kind, flags, id, payload)) = next_frame(&mut unread) {
             match kind {
-                HEADERS => ensure!(payload.first() == Some(&STATUS_200), "not status 200"),
+                HEADERS => ensure!(payload.first() == Some(&STATUS_200), "expected status 200"),
                 DATA if flags & END_STREAM != 0 => {
                     times.push(
                         in_flight
                             .remove(&id)
-                            .context("an unknown stream")?
+                            .context("unknown stream id")?
                             .elapsed(),
                     );
                 }
                 SETTINGS if flags & ACK == 0 => write_frame(&mut output, SETTINGS, ACK, 0, &[]),
                 DATA | SETTINGS | WINDOW_UPDATE => {}
-                _ => bail!("a frame of type {kind}: {payload:?}"),
+                _ => bail!("unexpected frame of type {kind}: {payload:?}"),
             }
         }
         input.drain(..input.len() - unread.len());

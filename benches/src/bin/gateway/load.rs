@@ -116,7 +116,7 @@ impl Load {
             times.extend(result??);
         }
         let elapsed = started.elapsed();
-        ensure!(!times.is_empty(), "nothing was answered");
+        ensure!(!times.is_empty(), "no request completed");
         times.sort();
         Ok(LoadResult { times, elapsed })
     }
@@ -139,7 +139,7 @@ async fn call(
         stream.flush().await?;
         read_message(&mut stream, &mut buffer)
             .await?
-            .context("no answer")?;
+            .context("connection closed before the response")?;
         times.push(sent_at.elapsed());
         ensure!(
             buffer.starts_with(b"HTTP/1.1 200 "),
@@ -193,9 +193,12 @@ async fn read_message(
                         .ok()
                 })?
             });
-        let total_length = head + 4 + length.context("a message without a length")?;
+        let total_length = head + 4 + length.context("message has no Content-Length")?;
         while buffer.len() < total_length {
-            ensure!(stream.read_buf(buffer).await? > 0, "a message broke off");
+            ensure!(
+                stream.read_buf(buffer).await? > 0,
+                "connection closed in the middle of a message"
+            );
         }
         return Ok(Some(()));
     }

@@ -112,7 +112,7 @@ async fn compare() -> Result<()> {
     let text = |path: &Path| {
         path.to_str()
             .map(str::to_owned)
-            .context("a path that is no text")
+            .context("path is not valid UTF-8")
     };
     let socket = folder.join("replica");
     let ca = write_certificate(folder)?;
@@ -154,7 +154,7 @@ fn write_certificate(folder: &Path) -> Result<String> {
     let subject = "platform://coordinator/1/bench"
         .parse()
         .ok()
-        .context("no subject")?;
+        .context("invalid certificate subject")?;
     let chain = ca.issue(&request.request_pem, &subject, &[], now)?;
     fs::write(folder.join("chain.pem"), chain)?;
     fs::write(folder.join("key.pem"), request.key_pem)?;

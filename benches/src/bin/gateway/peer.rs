@@ -21,7 +21,7 @@ impl Nginx {
     /// `None` where nginx is not installed. The folder has its certificate, `chain.pem` and `key.pem`.
     pub fn start(folder: &Path, replica: &Path) -> Result<Option<Self>> {
         if Command::new("nginx").arg("-v").output().is_err() {
-            eprintln!("no nginx here: apt-get install nginx-light");
+            eprintln!("nginx not found; install it with: apt-get install nginx-light");
             return Ok(None);
         }
         let (plain, tls) = {
@@ -43,11 +43,14 @@ impl Nginx {
         let master = command
             .stdin(Stdio::null())
             .spawn()
-            .context("cannot start nginx")?;
+            .context("failed to start nginx")?;
         let nginx = Self { plain, tls, master };
         let started = Instant::now();
         while TcpStream::connect(tls).is_err() {
-            anyhow::ensure!(started.elapsed() < STARTUP_TIMEOUT, "nginx does not answer");
+            anyhow::ensure!(
+                started.elapsed() < STARTUP_TIMEOUT,
+                "timed out waiting for nginx"
+            );
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(Some(nginx))

@@ -66,7 +66,7 @@ impl Cluster {
         let events = self.state.apply(self.state.index() + 1, &entry);
         for event in &events {
             if let Event::Rejected { refusal: rejection } = event {
-                anyhow::bail!("refused: {}", rejection.message);
+                anyhow::bail!("command rejected: {}", rejection.message);
             }
         }
         // Nobody reads the books here, and they must not fill the memory.
@@ -136,7 +136,7 @@ impl Cluster {
         }))?;
         match events.first() {
             Some(Event::RunQueued { run, .. }) => Ok(*run),
-            _ => anyhow::bail!("nothing was queued"),
+            _ => anyhow::bail!("the run was not queued"),
         }
     }
 
@@ -179,13 +179,13 @@ impl Cluster {
             .active_runs()
             .find(|run| run.spec.gpus == Some(1))
             .map(|run| run.id)
-            .context("a run of one GPU is active")
+            .context("no single-GPU run is active")
     }
 
     /// Every member of a run says so.
     fn report(&mut self, run: RunId, phase: RankPhase) -> anyhow::Result<()> {
-        let run = self.state.runs().get(&run).context("the run is known")?;
-        let attempt = run.last_attempt().context("the run was placed")?;
+        let run = self.state.runs().get(&run).context("run not found")?;
+        let attempt = run.last_attempt().context("the run has no attempt")?;
         let reports: Vec<_> = (0_u32..)
             .zip(&attempt.members)
             .map(|(member, at)| {
@@ -242,12 +242,12 @@ impl Cluster {
         let started = ThreadCpuTime::now();
         let Plan { placements, .. } = plan(&mut self.planner, &self.state, self.now_us);
         let first = started.elapsed();
-        anyhow::ensure!(!placements.is_empty(), "what came free is given out");
+        anyhow::ensure!(!placements.is_empty(), "the freed GPU was not reassigned");
         self.apply(Command::Place(commands::Place { placements }))?;
         let started = ThreadCpuTime::now();
         let after = plan(&mut self.planner, &self.state, self.now_us);
         let second = started.elapsed();
-        anyhow::ensure!(after.is_empty(), "nothing is left to give");
+        anyhow::ensure!(after.is_empty(), "the second plan should be empty");
         Ok((first, second))
     }
 

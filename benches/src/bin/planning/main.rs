@@ -54,11 +54,14 @@ fn main() -> anyhow::Result<()> {
         arguments
     };
     // Each in a process of its own: memory that one size gave back would hide what the next one takes.
-    let executable = std::env::current_exe().context("the path of this program")?;
+    let executable = std::env::current_exe().context("failed to locate the current executable")?;
     for nodes in sizes {
         let status = Command::new(&executable).arg(&nodes).status();
-        let status = status.with_context(|| format!("cannot start {}", executable.display()))?;
-        anyhow::ensure!(status.success(), "with {nodes} nodes: {status}");
+        let status = status.with_context(|| format!("failed to start {}", executable.display()))?;
+        anyhow::ensure!(
+            status.success(),
+            "benchmark with {nodes} nodes failed: {status}"
+        );
     }
     Ok(())
 }
@@ -170,7 +173,10 @@ fn reservations(nodes: usize) -> anyhow::Result<()> {
         times.push(elapsed);
         reserved += reservations;
     }
-    anyhow::ensure!(reserved > 0, "devices are kept for who has waited for long");
+    anyhow::ensure!(
+        reserved > 0,
+        "no devices were reserved for long-waiting runs"
+    );
     print(
         "plan_when_one_ends_beside_reservations",
         median_ms(times.clone()),
@@ -212,7 +218,7 @@ fn large_gang(cluster: &mut Cluster, nodes: usize) -> anyhow::Result<()> {
         times.push(started.elapsed());
         anyhow::ensure!(
             plan.placements.len() == 1 && plan.placements[0].members.len() == GANG_NODES as usize,
-            "the gang is placed"
+            "the gang was not placed"
         );
     }
     cluster.cancel(run)?;
@@ -238,11 +244,16 @@ fn unschedulable_run(cluster: &Cluster, nodes: usize) -> anyhow::Result<()> {
         let context = cluster
             .state
             .admission_context(&tenant)
-            .map_err(|rejection| anyhow::anyhow!("no surroundings: {}", rejection.message))?;
+            .map_err(|rejection| {
+                anyhow::anyhow!("failed to get the admission context: {}", rejection.message)
+            })?;
         let started = ThreadCpuTime::now();
         let verdict = runs::resolve(context, spec);
         times.push(started.elapsed());
-        anyhow::ensure!(verdict.is_err(), "nine GPUs never fit a node of eight");
+        anyhow::ensure!(
+            verdict.is_err(),
+            "a 9-GPU run should be rejected on 8-GPU nodes"
+        );
     }
     print(
         "planning_never",
@@ -266,7 +277,7 @@ fn resident_bytes() -> anyhow::Result<u64> {
         .lines()
         .find_map(|line| line.strip_prefix("VmRSS:"))
         .and_then(|value| value.split_whitespace().next())
-        .context("the kernel tells what is resident")?
+        .context("no VmRSS in /proc/self/status")?
         .parse()?;
     Ok(kibibytes * 1024)
 }

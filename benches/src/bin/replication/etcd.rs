@@ -74,7 +74,7 @@ impl Etcd {
     /// where etcd is not installed.
     pub async fn start(timing: Option<(u32, u32)>) -> Result<Option<Self>> {
         if Command::new("etcd").arg("--version").output().is_err() {
-            eprintln!("no etcd here: apt-get install etcd-server");
+            eprintln!("etcd not found; install it with: apt-get install etcd-server");
             return Ok(None);
         }
         let mut members = Vec::new();
@@ -144,7 +144,7 @@ impl Etcd {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        anyhow::bail!("member {member} of etcd does not follow")
+        anyhow::bail!("timed out waiting for etcd member {member} to find a leader")
     }
 }
 
@@ -203,7 +203,7 @@ impl Shared {
                 .args(["--heartbeat-interval", &heartbeat_ms.to_string()])
                 .args(["--election-timeout", &election_ms.to_string()]);
         }
-        let child = command.spawn().context("cannot start etcd")?;
+        let child = command.spawn().context("failed to start etcd")?;
         *self.child(member) = Some(child);
         Ok(())
     }

@@ -238,7 +238,7 @@ async fn outages(name: &str, store: &impl Store, kills: usize) -> Result<(Vec<Du
         times.push(outage);
         store.restart_member(member).await?;
         eprintln!(
-            "{name}: {kill} of {kills} leaders killed; nothing acknowledged for {} ms, back after {} ms",
+            "{name}: {kill} of {kills} leaders killed; writes unavailable for {} ms, member rejoined after {} ms",
             outage.as_millis(),
             killed.elapsed().as_millis()
         );

@@ -65,9 +65,9 @@ pub fn size_bytes(text: &str) -> Result<u64, Failure> {
     let milli = decimal_milli(number).ok_or_else(|| invalid("write it like 20G".to_owned()))?;
     let bytes = u128::from(milli) * u128::from(*factor) / 1000;
     match u64::try_from(bytes) {
-        Ok(0) => Err(invalid("it must be more than zero".to_owned())),
+        Ok(0) => Err(invalid("the size must be greater than zero".to_owned())),
         Ok(bytes) if bytes <= 1 << 60 => Ok(bytes),
-        _ => Err(invalid("the largest is 1000000T".to_owned())),
+        _ => Err(invalid("the maximum is 1000000T".to_owned())),
     }
 }
 
@@ -76,7 +76,7 @@ pub fn size_mib(text: &str) -> Result<u64, Failure> {
     match size_bytes(text)? >> 20 {
         0 => Err(Failure::usage(format!("`{text}` is less than 1M"))
             .allowed(SIZE_ALLOWED)
-            .hint("ask for 1M or more")),
+            .hint("use 1M or more")),
         mib => Ok(mib),
     }
 }
@@ -99,7 +99,7 @@ pub fn warning(text: &str) -> Result<Warning, Failure> {
         format!("SIG{signal}")
     };
     let signal = WarningSignal::parse(&signal).ok_or_else(|| {
-        Failure::usage(format!("a run cannot be warned with `{signal}`"))
+        Failure::usage(format!("unsupported warning signal `{signal}`"))
             .allowed(WarningSignal::ALL.map(WarningSignal::as_str).join(", "))
     })?;
     Ok(Warning {
@@ -182,20 +182,23 @@ pub fn duration_ms(text: &str) -> Result<u64, Failure> {
         rest = &rest[next_at..];
     }
     match u64::try_from(total) {
-        Ok(0) => Err(invalid("it must be more than zero")),
+        Ok(0) => Err(invalid("the duration must be greater than zero")),
         // Ten years: beyond it a figure is a slip of the pen, and microseconds still fit everywhere.
         Ok(ms) if ms <= 315_360_000_000 => Ok(ms),
-        _ => Err(invalid("the longest is 3650d")),
+        _ => Err(invalid("the maximum is 3650d")),
     }
 }
 
 /// Whole GPUs: `0`, `1`, `8`.
 pub fn gpus(text: &str) -> Result<u32, Failure> {
     text.trim().parse().map_err(|_| {
-        let failure = Failure::usage(format!("`{text}` is no number of whole GPUs"));
+        let failure = Failure::usage(format!("`{text}` is not a whole number of GPUs"));
         let failure = failure.allowed("0, 1, 2, …");
         match gpu_fraction_milli(text) {
-            Ok(_) => failure.hint(format!("a part of one: --gpu-fraction {}", text.trim())),
+            Ok(_) => failure.hint(format!(
+                "for a fraction of a GPU, use --gpu-fraction {}",
+                text.trim()
+            )),
             Err(_) => failure,
         }
     })
@@ -204,14 +207,14 @@ pub fn gpus(text: &str) -> Result<u32, Failure> {
 /// A part of one GPU, 0.01 to 0.99, in thousandths.
 pub fn gpu_fraction_milli(text: &str) -> Result<u32, Failure> {
     let invalid = |hint: &str| {
-        Failure::usage(format!("`{text}` is not a part of a GPU"))
+        Failure::usage(format!("`{text}` is not a valid GPU fraction"))
             .allowed("0.01 to 0.99")
             .hint(hint.to_owned())
     };
     match decimal_milli(text.trim()) {
         Some(milli @ 10..=990) => Ok(milli as u32),
-        Some(1000..) => Err(invalid("ask for whole GPUs with --gpus")),
-        Some(_) => Err(invalid("the smallest part is 0.01; --gpus 0 asks for none")),
+        Some(1000..) => Err(invalid("request whole GPUs with --gpus")),
+        Some(_) => Err(invalid("the minimum is 0.01; use --gpus 0 for no GPU")),
         None => Err(invalid("write it like 0.5")),
     }
 }
@@ -229,7 +232,7 @@ pub fn cpus_milli(text: &str) -> Result<u64, Failure> {
         Some(milli) if milli > 0 => Ok(milli),
         _ => Err(Failure::usage(format!("`{text}` is not a number of CPUs"))
             .allowed("more than 0: 0.5, 1, 16")
-            .hint("leave --cpus out to reserve none")),
+            .hint("omit --cpus to reserve no CPUs")),
     }
 }
 
@@ -271,7 +274,7 @@ pub fn environment(text: &str) -> Result<(String, String), Failure> {
     environment_name(&key)?;
     if value.contains('\0') {
         return Err(
-            Failure::usage(format!("the value of {key} has a NUL in it"))
+            Failure::usage(format!("the value of {key} contains a NUL byte"))
                 .allowed("any text without NUL"),
         );
     }
@@ -283,7 +286,7 @@ pub fn environment_name(key: &str) -> Result<(), Failure> {
     let letters = key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if key.is_empty() || !letters || key.starts_with(|c: char| c.is_ascii_digit()) {
         return Err(
-            Failure::usage(format!("`{key}` is not a name of an environment variable"))
+            Failure::usage(format!("`{key}` is not a valid environment variable name"))
                 .allowed("letters, digits and _, not starting with a digit"),
         );
     }
@@ -383,9 +386,8 @@ pub fn model_money(text: &str) -> Result<(String, u64), Failure> {
 pub fn tag_rule(text: &str) -> Result<(String, Vec<String>), Failure> {
     let (key, values) = text.split_once('=').unwrap_or((text, ""));
     if key.trim().is_empty() {
-        return Err(
-            Failure::usage(format!("`{text}` names no tag")).allowed("KEY, or KEY=VALUE,VALUE")
-        );
+        return Err(Failure::usage(format!("missing tag key in `{text}`"))
+            .allowed("KEY, or KEY=VALUE,VALUE"));
     }
     let values = values
         .split(',')
@@ -411,11 +413,9 @@ pub fn pools(text: &str) -> Result<Pools, Failure> {
     let first = names.next().unwrap_or_default();
     let fallbacks: Vec<String> = names.collect();
     if first.is_empty() || fallbacks.iter().any(String::is_empty) {
-        return Err(
-            Failure::usage(format!("`{text}` names a pool without a name"))
-                .allowed("a100, or a100,t4 to start in t4 when a100 has no room")
-                .hint("platform pools list"),
-        );
+        return Err(Failure::usage(format!("empty pool name in `{text}`"))
+            .allowed("a100, or a100,t4 to fall back to t4 when a100 is full")
+            .hint("platform pools list"));
     }
     Ok(Pools { first, fallbacks })
 }
@@ -436,7 +436,7 @@ pub fn run_id(text: &str) -> Result<String, Failure> {
     {
         return Ok(trimmed.to_owned());
     }
-    Err(Failure::usage(format!("`{text}` is not a run"))
+    Err(Failure::usage(format!("`{text}` is not a run id"))
         .allowed("run-17, or 17")
         .hint("platform runs list"))
 }
@@ -448,7 +448,7 @@ pub fn array_id(text: &str) -> Result<String, Failure> {
     if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) {
         return Ok(format!("array-{digits}"));
     }
-    Err(Failure::usage(format!("`{text}` is not an array"))
+    Err(Failure::usage(format!("`{text}` is not an array id"))
         .allowed("array-17, or 17")
         .hint("platform runs list"))
 }
@@ -467,7 +467,7 @@ pub fn dependency(text: &str) -> Result<String, Failure> {
     let (run, condition) = text.split_once(':').unwrap_or((text, "ok"));
     match (run_or_array(run), condition) {
         (Ok(run), "ok" | "any") => Ok(format!("{run}:{condition}")),
-        _ => Err(Failure::usage(format!("`{text}` is not a run to follow"))
+        _ => Err(Failure::usage(format!("invalid run dependency `{text}`"))
             .allowed("run-17, run-17:ok, run-17:any, array-17")
             .hint("platform runs list")),
     }
@@ -534,7 +534,7 @@ pub fn registry(text: &str) -> Result<String, Failure> {
     if is_registry {
         return Ok(text.to_owned());
     }
-    Err(Failure::usage(format!("`{text}` is no registry"))
+    Err(Failure::usage(format!("invalid registry `{text}`"))
         .allowed("HOST, HOST:PORT or either with a prefix, as in registry.example/team"))
 }
 

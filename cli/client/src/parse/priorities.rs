@@ -34,7 +34,7 @@ pub fn priority(text: &str) -> Result<Priority, Failure> {
         Ok(number) if (-100..=100).contains(&number) => Ok(Priority::Number(number)),
         _ => Err(
             Failure::usage(format!("`{text}` is not a priority")).allowed(
-                "-100 to 100, or the name of a class: low, normal, high, or as `platform policy show` has it",
+                "-100 to 100, or a class name: low, normal, high, or one listed by `platform policy show`",
             ),
         ),
     }
@@ -51,9 +51,7 @@ pub fn class(text: &str) -> Result<(String, PriorityClassView), Failure> {
     let mut parts = rest.split(':');
     let number = parts.next().unwrap_or_default();
     let Ok(priority) = number.parse() else {
-        return Err(invalid(format!(
-            "`{number}` is not the number of a priority"
-        )));
+        return Err(invalid(format!("`{number}` is not a priority number")));
     };
     let mut view = PriorityClassView {
         priority,
@@ -73,11 +71,7 @@ pub fn class(text: &str) -> Result<(String, PriorityClassView), Failure> {
             }
             Some(("preempts", "yes")) => view.preempts = true,
             Some(("preempts", "no")) => view.preempts = false,
-            _ => {
-                return Err(invalid(format!(
-                    "`{part}` says nothing of a priority class"
-                )));
-            }
+            _ => return Err(invalid(format!("invalid priority class option `{part}`"))),
         }
     }
     Ok((name, view))
@@ -93,7 +87,7 @@ mod tests {
         assert_eq!(priority("-50").unwrap().split(), (-50, None));
         insta::assert_snapshot!(priority("101").unwrap_err(), @r"
         `101` is not a priority
-          allowed: -100 to 100, or the name of a class: low, normal, high, or as `platform policy show` has it
+          allowed: -100 to 100, or a class name: low, normal, high, or one listed by `platform policy show`
         ");
         assert!(priority("High").is_err());
     }
@@ -117,10 +111,10 @@ mod tests {
             .map(|text| class(text).unwrap_err().to_string())
             .collect();
         insta::assert_snapshot!(errors.join("\n"), @r"
-        `much` is not the number of a priority
+        `much` is not a priority number
           allowed: NAME=NUMBER, then any of :role=ROLE, :tenants=A,B and :preempts=no
           hint: as in urgent=100:role=tenant-admin, burst=80:tenants=nlp,vision or patient=20:preempts=no
-        `tenant-admin` says nothing of a priority class
+        invalid priority class option `tenant-admin`
           allowed: NAME=NUMBER, then any of :role=ROLE, :tenants=A,B and :preempts=no
           hint: as in urgent=100:role=tenant-admin, burst=80:tenants=nlp,vision or patient=20:preempts=no
         ");

@@ -19,7 +19,7 @@ Examples:
 
   platform invite --tenant nlp --ttl 1d
 
-Newcomers type `platform login LINK`. End an invitation with: platform tokens revoke ID")]
+New users run `platform login LINK`. Revoke an invitation with: platform tokens revoke ID")]
 pub struct Invite {
     /// Tenant that newcomers join [default: yours]
     #[arg(long, value_name = "TENANT")]
@@ -45,8 +45,8 @@ impl InvitationLink {
     /// Reads what [`Link::text`] has written.
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let invalid = || {
-            Failure::usage(format!("`{text}` is no invitation"))
-                .allowed("the whole link that `platform invite` has printed, in quotes")
+            Failure::usage(format!("invalid invitation link `{text}`"))
+                .allowed("the complete link printed by `platform invite`, in quotes")
         };
         let (url, fragment) = text.trim().split_once('#').ok_or_else(invalid)?;
         let param = |prefix: &str| {
@@ -97,7 +97,7 @@ pub async fn create(client: &Client, printer: &Printer, args: Invite) -> Outcome
     })?;
     let until = token.expires_us.map(amounts::utc).unwrap_or_default();
     printer.note(&format!(
-        "whoever types this until {until} becomes a member of {}; end it with: platform tokens revoke {}",
+        "until {until}, anyone who runs this becomes a member of {}; revoke it with: platform tokens revoke {}",
         token.tenant, token.id
     ));
     Ok(exit::DONE)

@@ -16,10 +16,10 @@ use std::io::IsTerminal as _;
 
 const LOGIN_EXAMPLES: &str = "\
 Examples:
-  # with the link of an invitation
+  # with an invitation link
   platform login 'https://one:7477/#invitation=…'
 
-  # by the sign-on provider; without one, asks for the token
+  # with single sign-on if configured; otherwise prompts for a token
   platform login --url http://127.0.0.1:7477
 
   # on a machine without a browser
@@ -72,7 +72,7 @@ pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
     let saved = config::read_client_file(&config::home()?).ok().flatten();
     let saved_url = saved.as_ref().map(|file| file.url.clone());
     let url = global.url.clone().or(saved_url).ok_or_else(|| {
-        Failure::usage("no --url, and no platform was known here before")
+        Failure::usage("no --url was given, and no server URL is saved")
             .hint("platform login --url URL")
     })?;
     let mut endpoint: Endpoint = config::endpoint(Some(&url), Some(NO_TOKEN), None)?;
@@ -125,7 +125,7 @@ async fn accept_invitation(
 ) -> Result<Endpoint, Failure> {
     let user = user.or_else(|| std::env::var("USER").ok());
     let user = user.ok_or_else(|| {
-        Failure::usage("this machine does not say who you are").hint("add --user NAME")
+        Failure::usage("cannot determine your user name: USER is not set").hint("add --user NAME")
     })?;
     let ca_pem = match &link.ca_fingerprint {
         Some(fingerprint) => Some(fetch_ca_certificate(&link.url, fingerprint).await?),
@@ -169,8 +169,8 @@ async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
         },
     )?;
     printer.result(&whoami, |_| cli_views::whoami(&whoami, &endpoint.url))?;
-    printer.note(&format!("remembered in {}", path.display()));
-    printer.note("a first model, step by step: platform start");
+    printer.note(&format!("credentials saved in {}", path.display()));
+    printer.note("to train and deploy a first model, run: platform start");
     Ok(exit::DONE)
 }
 
@@ -189,10 +189,8 @@ pub async fn logout(printer: &Printer) -> Outcome {
     }
     let path = config::client_file(&config::home()?);
     match std::fs::remove_file(&path) {
-        Ok(()) => printer.note(&format!("forgot the token in {}", path.display())),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            printer.note("no token was kept here")
-        }
+        Ok(()) => printer.note(&format!("removed the token in {}", path.display())),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => printer.note("not logged in"),
         Err(error) => return Err(on_path("remove", &path)(error)),
     }
     if printer.json {

@@ -38,7 +38,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Open) -> Outcome {
     let seconds = code.ttl_ms / 1000;
     printer.note(&match is_opened {
         true => "opened in the browser".to_owned(),
-        false => format!("open it in a browser within {seconds} s; it logs you in, once"),
+        false => format!("open this one-time login link in a browser within {seconds} s"),
     });
     Ok(exit::DONE)
 }

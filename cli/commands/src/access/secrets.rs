@@ -19,13 +19,13 @@ pub enum Secrets {
     /// Create or replace a secret
     #[command(after_help = "\
 Examples:
-  # asks for the value, and does not show it
+  # prompts for the value without echoing it
   platform secrets set HF_TOKEN
 
   pass show wandb | platform secrets set WANDB_API_KEY
   platform secrets set s3.json --from-file key.json
 
-  # where the script says platform.secret(\"HF_TOKEN\")
+  # for a script that calls platform.secret(\"HF_TOKEN\")
   platform run --secret HF_TOKEN --tag team=nlp train.py
 
 A run gets its secrets as files in memory, in the folder that PLATFORM_SECRETS names.")]
@@ -98,7 +98,7 @@ async fn set(
     let secret: SecretView = client.put(&path, &request).await?;
     printer.finish(&secret, |_| {
         format!(
-            "{} is kept for runs of {}: platform run --secret {}\n",
+            "saved secret {} for tenant {}; use it with: platform run --secret {}\n",
             secret.name, secret.tenant, secret.name
         )
     })
@@ -108,6 +108,9 @@ async fn remove(client: &Client, printer: &Printer, name: &str, tenant: Option<S
     let path = format!("{}/{}", path(client, tenant).await?, escape(name));
     let secret: SecretView = client.delete(&path).await?;
     printer.finish(&secret, |_| {
-        format!("{} of {} is forgotten\n", secret.name, secret.tenant)
+        format!(
+            "removed secret {} from tenant {}\n",
+            secret.name, secret.tenant
+        )
     })
 }

@@ -109,7 +109,7 @@ pub struct Set {
 /// Reads `GROUP=TENANT[:ROLE]`. The group may contain `=`, as names from LDAP do.
 fn parse_mapping(text: &str) -> Result<GroupMapping, Failure> {
     let (group, target) = text.rsplit_once('=').ok_or_else(|| {
-        Failure::usage(format!("`{text}` names no tenant"))
+        Failure::usage(format!("missing tenant in `{text}`"))
             .allowed("GROUP=TENANT or GROUP=TENANT:ROLE")
     })?;
     let (tenant, role) = target.split_once(':').unwrap_or((target, "member"));
@@ -124,8 +124,8 @@ impl Set {
     /// The settings after this change. `url` is where the command reaches the platform.
     fn apply(&self, before: Option<SignOnPolicy>, url: &str) -> Result<SignOnPolicy, Failure> {
         if before.is_none() && (self.issuer.is_none() || self.client_id.is_none()) {
-            return Err(Failure::usage("the platform has no provider yet")
-                .hint("name one with --issuer URL and --client-id ID"));
+            return Err(Failure::usage("no identity provider is configured")
+                .hint("set one with --issuer URL and --client-id ID"));
         }
         let mut policy = before.unwrap_or_else(|| SignOnPolicy {
             issuer: String::new(),
@@ -190,7 +190,7 @@ impl Set {
         };
         match secret.trim() {
             "" => Err(Failure::usage(format!(
-                "{} holds no client secret",
+                "the client secret in {} is empty",
                 file.display()
             ))),
             secret => Ok(Some(secret.to_owned())),
@@ -229,7 +229,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Sso) -> Outcome {
             };
             let link: AccountLink = client.post("/v1/accounts/link", &link).await?;
             printer.result(&link, |_| {
-                format!("subject {:?} signs on as {}", link.subject, link.user)
+                format!("subject {:?} logs in as {}", link.subject, link.user)
             })?;
         }
         Sso::Revoke { user, dry_run } => {
@@ -271,7 +271,7 @@ async fn change(
         let losing = changed.affected.iter().filter(|account| !account.active);
         let losing: Vec<&str> = losing.map(|account| account.user.as_str()).collect();
         if !losing.is_empty() && !confirm.yes {
-            printer.confirm(&format!("end the access of {}?", losing.join(", ")))?;
+            printer.confirm(&format!("revoke the access of {}?", losing.join(", ")))?;
         }
         request.dry_run = false;
         changed = client.put(path, &request).await?;

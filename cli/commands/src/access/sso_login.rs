@@ -67,8 +67,10 @@ pub async fn device_flow(client: &Client, printer: &Printer) -> Result<String, F
 /// Logs in by a browser on this machine, which comes back to a port on loopback. Returns the token.
 pub async fn browser_flow(client: &Client, printer: &Printer) -> Result<String, Failure> {
     let cannot_listen = |error: std::io::Error| {
-        Failure::error(format!("cannot wait for the browser: {error}"))
-            .hint("platform login --device")
+        Failure::error(format!(
+            "failed to listen for the browser redirect: {error}"
+        ))
+        .hint("platform login --device")
     };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
     let listener = listener.map_err(cannot_listen)?;
@@ -78,7 +80,7 @@ pub async fn browser_flow(client: &Client, printer: &Printer) -> Result<String, 
         .iter()
         .any(|scheme| login.url.starts_with(scheme));
     let instruction = match is_http && open_in_browser(&login.url) {
-        true => "log in in the browser; if none has opened, open this page on this machine",
+        true => "continue in the browser; if it did not open, open this page on this machine",
         false => "open this page in a browser on this machine",
     };
     printer.stderr_line(&format!("{instruction}:\n  {}", plain(&login.url)));
@@ -102,7 +104,7 @@ pub async fn browser_flow(client: &Client, printer: &Printer) -> Result<String, 
             respond(
                 browser,
                 "403 Forbidden",
-                "The login has failed. The terminal says why.",
+                "Login failed. See the terminal for details.",
             )
             .await
         }
@@ -146,7 +148,7 @@ async fn read_request(mut stream: TcpStream, state: &str) -> Option<(TcpStream, 
     respond(
         stream,
         "400 Bad Request",
-        "This is not the login that the terminal waits for.",
+        "This request does not match the login in progress.",
     )
     .await;
     None

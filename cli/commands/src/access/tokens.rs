@@ -38,7 +38,7 @@ pub enum Tokens {
 /// `platform tokens create`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A token has at most your rights. It ends with your access, unless you are a platform administrator.
+A token has at most your rights. It is revoked when you lose access, unless you are a platform administrator.
 
 Examples:
   # for your own scripts
@@ -107,7 +107,7 @@ async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
     let created: TokenCreated = client.post("/v1/tokens", &request).await?;
     let token = &created.token;
     printer.note(&format!(
-        "{} for {} as {}; shown this once, keep it:",
+        "{} for {} as {}; save the secret now, it is shown only once:",
         token.id, token.user, token.role
     ));
     printer.result(&created, |_| created.secret.clone())?;

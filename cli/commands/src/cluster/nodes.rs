@@ -24,7 +24,7 @@ pub enum Nodes {
     /// Cordon a node and stop its remaining runs at a deadline
     #[command(after_help = "\
 Examples:
-  # which runs it would stop
+  # show which runs would be stopped
   platform nodes drain node-7 --dry-run
 
   platform nodes drain node-7 --deadline 2h --reason \"new driver\"")]
@@ -44,7 +44,7 @@ Examples:
 Examples:
   platform nodes quarantine node-7 3 --reason \"its fan rattles\"
 
-  # who would have to leave it
+  # show which runs would be rescheduled
   platform nodes quarantine node-7 3 --dry-run")]
     Quarantine {
         /// The change.
@@ -68,7 +68,7 @@ Examples:
     },
     /// Declare a lost node permanently gone and reschedule its runs
     #[command(after_help = "\
-First switch the node off: a run that still lives there would live twice.
+Power off the node first, or a run that is still active there would run twice.
 
 Example:
   platform nodes give-up node-7 --reason \"burnt out\"")]
@@ -132,12 +132,15 @@ pub async fn run(client: &Client, printer: &Printer, command: Nodes) -> Outcome 
                 deadline_ms: Some(deadline_ms),
                 ..change.request()
             };
-            let drain = ("drain", "its deadline stops");
+            let drain = ("drain", "these runs are stopped at the deadline");
             confirm_and_change(client, printer, &change.node, drain, request, yes).await
         }
         Nodes::Quarantine { change, gpu, yes } => {
             let request = change.device_request(gpu);
-            let quarantine = ("quarantine", "who holds the GPU goes on elsewhere");
+            let quarantine = (
+                "quarantine",
+                "these runs use the GPU and will be rescheduled",
+            );
             confirm_and_change(client, printer, &change.node, quarantine, request, yes).await
         }
         Nodes::Release { change: args, gpu } => {
@@ -147,7 +150,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Nodes) -> Outcome 
         Nodes::GiveUp { change, yes } => {
             let give_up = (
                 "give-up",
-                "nothing may run there any more, for elsewhere starts",
+                "the node must be off, because these runs will restart elsewhere",
             );
             let request = change.request();
             confirm_and_change(client, printer, &change.node, give_up, request, yes).await

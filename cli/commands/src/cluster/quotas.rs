@@ -33,10 +33,10 @@ Examples:
 
   platform quotas set nlp --pool a100 --gpus 64 --limit 96 --lend 32
 
-  # of these 64, and of this model
+  # a quota for one GPU model, within those 64
   platform quotas set nlp --model A100-80G --gpus 32
 
-  # who would have to give back
+  # show which runs would be preempted
   platform quotas set nlp --gpus 2.5 --dry-run
 
   platform quotas set nlp --remove")]

@@ -63,7 +63,7 @@ Exceptions:
 
 Example:
   platform tenants allow nlp writable-root \\
-      --reason \"the simulator writes beside its own program\"")]
+      --reason \"the simulator writes to its install folder\"")]
     Allow {
         /// Tenant
         #[arg(value_name = "TENANT")]

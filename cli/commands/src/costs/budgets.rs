@@ -27,7 +27,7 @@ Examples:
   platform budgets set atlas --tag project=atlas --amount 20000 \\
       --period quarter --warn-at 70
 
-  # which waiting runs it would hold back
+  # show which queued runs would be blocked
   platform budgets set nlp-month --amount 6000 --dry-run")]
     Set(Box<Set>),
     /// Remove a budget and lift its limit
@@ -106,9 +106,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
         ..Set::default()
     };
     if args == no_changes {
-        return Err(
-            Failure::usage("nothing to change was named").hint("platform budgets set --help")
-        );
+        return Err(Failure::usage("no changes were specified").hint("platform budgets set --help"));
     }
     let list: BudgetList = client.get("/v1/budgets").await?;
     let request = build_request(find(&list, &name), args)?;
@@ -162,10 +160,10 @@ fn build_request(existing: Option<&BudgetView>, args: Set) -> Result<BudgetReque
     let (tenant, tag) = match (args.tenant, args.tag, existing) {
         (None, None, Some(existing)) => (existing.tenant.clone(), existing.tag.clone()),
         (None, None, None) => {
-            return Err(Failure::usage(format!(
-                "budget `{name}` is new, and whose it is was not said"
-            ))
-            .allowed("--tenant TENANT or --tag KEY=VALUE"));
+            return Err(
+                Failure::usage(format!("new budget `{name}` requires a tenant or a tag"))
+                    .allowed("--tenant TENANT or --tag KEY=VALUE"),
+            );
         }
         (tenant, tag, _) => (tenant, tag.map(|(key, value)| BudgetTag { key, value })),
     };
@@ -173,7 +171,7 @@ fn build_request(existing: Option<&BudgetView>, args: Set) -> Result<BudgetReque
         .amount_micro
         .or(existing.map(|existing| existing.amount_micro))
         .ok_or_else(|| {
-            Failure::usage(format!("budget `{name}` is new, and no amount was given"))
+            Failure::usage(format!("new budget `{name}` requires an amount"))
                 .hint("add --amount 5000")
         })?;
     let existing_stop = existing.is_some_and(|existing| existing.stop);

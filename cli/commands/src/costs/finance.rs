@@ -84,7 +84,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Finance) -> Outcom
             let month = args.month.date(&zone, now_us);
             export(client, printer, &args, month.month_text()).await?;
             if now_us < zone.month(month).1 {
-                printer.note("the month is not over: the file has its costs until now");
+                printer.note("the month is not over: the file contains the costs so far");
             }
         }
         Finance::Chargeback(args) => {
@@ -131,7 +131,7 @@ async fn export(
     if args.output.is_none() && printer.json {
         return Err(
             Failure::usage("--json and the file cannot both go to standard output")
-                .hint("name a file with: --output FILE"),
+                .hint("write to a file with: --output FILE"),
         );
     }
     if args.output.is_none() && is_parquet {

@@ -26,11 +26,11 @@ Examples:
   # without the cache
   platform pipelines run nightly.py --fresh
 
-  # here and now, in one process
+  # locally, in one process
   platform pipelines run nightly.py --dev
 
-The flags are those of `platform run`. Steps get the same packages, pool, image, secrets, variables and tags, and ask for \
-their own devices. Arguments of the script itself go behind `--`.";
+The flags are those of `platform run`. Steps get the same packages, pool, image, secrets, variables and tags, and request \
+their own devices. Arguments of the script itself go after `--`.";
 
 /// `platform pipelines`.
 #[derive(Debug, Subcommand)]
@@ -128,7 +128,7 @@ pub async fn run(global: &Global, printer: &Printer, command: Pipelines) -> Outc
             if let Some(path) = svg {
                 std::fs::write(&path, graph::svg(&pipeline, now_us))
                     .map_err(on_path("write", &path))?;
-                printer.note(&format!("the picture is {}", path.display()));
+                printer.note(&format!("wrote the step graph to {}", path.display()));
             }
             Ok(exit::DONE)
         }
@@ -191,7 +191,7 @@ impl PipelineSelector {
                 Some(newest) => newest.run.id,
                 None => {
                     return Err(Failure::not_found(format!("no pipeline `{name}` has run"))
-                        .hint("see them with: platform pipelines list"));
+                        .hint("list pipelines with: platform pipelines list"));
                 }
             },
         };

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  # which templates there are
+  # list the templates
   platform new
 
   # a project in the new folder churn
@@ -73,8 +73,8 @@ pub async fn run(global: &Global, printer: &Printer, args: New) -> Outcome {
         )
     })?;
     printer.note(&match team {
-        Some(team) => format!("its runs are charged to team={team}: change that in {FILE}"),
-        None => "no platform answers yet: start one with `platform up`, or type `platform login`"
+        Some(team) => format!("runs are charged to team={team}; you can change this in {FILE}"),
+        None => "no platform is reachable: start one with `platform up`, or run `platform login`"
             .to_owned(),
     });
     Ok(exit::DONE)
@@ -95,7 +95,7 @@ fn name(args: &New, folder: &Path) -> Result<String, Failure> {
     });
     match is_name(&candidate) {
         true => Ok(candidate),
-        false => Err(Failure::usage(format!("`{candidate}` is no name for a project"))
+        false => Err(Failure::usage(format!("invalid project name `{candidate}`"))
             .allowed("1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit")
             .hint("choose one with --name")),
     }
@@ -103,7 +103,7 @@ fn name(args: &New, folder: &Path) -> Result<String, Failure> {
 
 fn now() -> Result<String, Failure> {
     let now = Timestamp::now().round(Unit::Second);
-    let now = now.map_err(|error| Failure::error(format!("the clock cannot be read: {error}")))?;
+    let now = now.map_err(|error| Failure::error(format!("failed to read the clock: {error}")))?;
     Ok(now.to_string())
 }
 
@@ -117,7 +117,7 @@ fn create(
     let mut files = template.render(&record.project_name, &record.variables)?;
     let settings = files.remove(Path::new(FILE)).unwrap_or_default();
     let mut settings = String::from_utf8_lossy(&settings).into_owned();
-    settings.push_str("\n# Who is charged, and what the project began as.\n[tags]\n");
+    settings.push_str("\n# Cost tags: the team to charge and the project's template.\n[tags]\n");
     let tags = [("team", team), (TEMPLATE_TAG, Some(&*template.name))];
     for (key, value) in tags {
         if let Some(value) = value {
@@ -131,7 +131,7 @@ fn create(
     };
     if is_occupied {
         return Err(
-            Failure::usage(format!("{} exists already", folder.display()))
+            Failure::usage(format!("{} already exists", folder.display()))
                 .allowed("a new folder, or an empty one")
                 .hint("nothing was written"),
         );

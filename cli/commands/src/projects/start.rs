@@ -38,7 +38,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
         let command = ["new", "--template", TEMPLATE, "--name", &name, &target];
         tutorial.step(
             1,
-            "a project: code, sample data and tests",
+            "create a project with code, sample data and tests",
             Path::new("."),
             &command,
         )?;
@@ -53,7 +53,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
         )?;
     }
     let version = latest_version(&client, &model).await.ok_or_else(|| {
-        Failure::error(format!("the run has registered no model {model}")).hint("platform ps")
+        Failure::error(format!("the run did not register model {model}")).hint("platform ps")
     })?;
     let path = format!("/v1/deployments/{}", escape(&model));
     let deployment = client.get::<DeploymentView>(&path).await;
@@ -67,9 +67,9 @@ pub async fn run(global: &Global, printer: &Printer, args: Start) -> Outcome {
     }
     let version = version.to_string();
     let predict = ["predict", &model, "--version", &version];
-    tutorial.step(4, "ask it", folder, &predict)?;
+    tutorial.step(4, "request a prediction", folder, &predict)?;
     printer.note(&format!(
-        "\nthat was all. {0}/README.md says how to use your own data; then:\n  cd {0}\n  platform run\n  platform deploy {model} --production",
+        "\ndone. {0}/README.md explains how to use your own data; then:\n  cd {0}\n  platform run\n  platform deploy {model} --production",
         folder.display()
     ));
     Ok(exit::DONE)
@@ -104,7 +104,7 @@ impl Tutorial<'_> {
             command.join(" ")
         ));
         let executable = std::env::current_exe().map_err(|error| {
-            Failure::error(format!("cannot find this program's own file: {error}"))
+            Failure::error(format!("failed to locate the current executable: {error}"))
         })?;
         let mut child = Command::new(executable);
         child.args(command).current_dir(folder);
@@ -125,13 +125,13 @@ impl Tutorial<'_> {
         }
         let status = child
             .status()
-            .map_err(|error| Failure::error(format!("cannot start: {error}")))?;
+            .map_err(|error| Failure::error(format!("failed to start the command: {error}")))?;
         if status.success() {
             return Ok(());
         }
-        let failure = Failure::error("this step has failed; the reason is above");
+        let failure = Failure::error("this step failed; see the error above");
         Err(failure.hint(format!(
-            "once that is mended, go on with: {}",
+            "fix the error, then resume with: {}",
             self.resume_command
         )))
     }

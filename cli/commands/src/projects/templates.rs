@@ -59,7 +59,7 @@ pub async fn all(global: &Global, printer: &Printer) -> Result<Vec<Template>, Fa
             all.extend(custom);
         }
         Err(failure) => printer.note(&format!(
-            "your company's templates are left out: {}",
+            "skipping your company's templates: {}",
             failure.body.message
         )),
     }
@@ -120,7 +120,7 @@ pub async fn list(global: &Global, printer: &Printer) -> Outcome {
         let headings = ["template", "description", "cost", "time", "measured here"];
         table(&headings, rows, paint)
     })?;
-    printer.note("start one with: platform new --template NAME FOLDER");
+    printer.note("create a project with: platform new --template NAME FOLDER");
     Ok(exit::DONE)
 }
 
@@ -169,7 +169,7 @@ fn check(printer: &Printer, folder: &Path) -> Outcome {
     let found = templates::from_files(company::read_folder(folder)?);
     if found.is_empty() {
         return Err(
-            Failure::usage(format!("there is no template in {}", folder.display()))
+            Failure::usage(format!("no templates found in {}", folder.display()))
                 .allowed("a folder for each template, with template.toml and project/"),
         );
     }

@@ -159,8 +159,8 @@ async fn fetch_artifacts(
 
 fn no_artifacts_message(run: &str, view: Option<&RunView>) -> String {
     match view {
-        Some(view) if view.ended_us.is_none() => format!("{run} has kept no files until now\n"),
-        _ => format!("{run} kept no files\n"),
+        Some(view) if view.ended_us.is_none() => format!("{run} has no artifacts yet\n"),
+        _ => format!("{run} has no artifacts\n"),
     }
 }
 
@@ -187,7 +187,7 @@ fn check_complete(run: &RunView) -> Outcome {
         return Ok(exit::DONE);
     }
     Err(Failure::unavailable(cli_views::unsent(run))
-        .hint("what has come is complete in itself; ask again later"))
+        .hint("the files received so far are intact; retry later for the rest"))
 }
 
 async fn download(
@@ -232,7 +232,7 @@ async fn download(
     printer.note(&format!("{files}, {}", amounts::bytes(size)));
     if let Some(view) = view {
         if view.ended_us.is_none() {
-            printer.note(&format!("{} still runs: more may follow", view.id));
+            printer.note(&format!("{} is still running: more may follow", view.id));
         }
         return check_complete(&view);
     }
@@ -267,13 +267,15 @@ fn select_artifacts<'a>(
             .take(10)
             .map(|file| file.path.as_str())
             .collect();
-        return Err(Failure::not_found(format!("{run} kept no file `{path}`"))
-            .allowed(if available.is_empty() {
-                "it kept none".to_owned()
-            } else {
-                available.join(", ")
-            })
-            .hint(format!("platform artifacts list {run}")));
+        return Err(
+            Failure::not_found(format!("{run} has no artifact `{path}`"))
+                .allowed(if available.is_empty() {
+                    "the run has no artifacts".to_owned()
+                } else {
+                    available.join(", ")
+                })
+                .hint(format!("platform artifacts list {run}")),
+        );
     }
     Ok(found)
 }
@@ -296,7 +298,7 @@ pub async fn fetch(
     }
     let name = path
         .file_name()
-        .ok_or_else(|| Failure::error(format!("`{}` is not a name of a file", file.path)))?;
+        .ok_or_else(|| Failure::error(format!("invalid file name `{}`", file.path)))?;
     // Not the name itself, which may be as long as the file system allows.
     let partial = path.with_file_name(format!(
         ".{}.partial",
@@ -313,11 +315,11 @@ pub async fn fetch(
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             Failure::unavailable(format!(
-                "{} broke off: {}",
+                "download of {} was interrupted: {}",
                 file.path,
                 describe_transport_error(&error)
             ))
-            .hint("ask again; what is whole stays")
+            .hint("retry the download; completed files remain on disk")
         })?;
         if let Ok(chunk) = frame.into_data() {
             digest.update(&chunk);
@@ -327,11 +329,10 @@ pub async fn fetch(
     }
     if hex::encode(digest.finalize()) != file.sha256 {
         let _ = root.remove_file(&partial);
-        return Err(Failure::error(format!(
-            "{} arrived with other bytes than were stored",
-            file.path
-        ))
-        .hint("ask again"));
+        return Err(
+            Failure::error(format!("checksum mismatch for {}", file.path))
+                .hint("retry the download"),
+        );
     }
     root.rename(&partial, root, path).map_err(write_error)
 }

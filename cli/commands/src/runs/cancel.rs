@@ -102,7 +102,7 @@ async fn preview(client: &Client, printer: &Printer, runs: &[String]) -> Outcome
     list.arrays.retain(|array| array.ended_us.is_none());
     let is_empty = list.runs.is_empty() && list.arrays.is_empty();
     printer.finish(&list, |paint| match is_empty {
-        true => "none of them runs\n".to_owned(),
+        true => "none of these runs is active\n".to_owned(),
         false => format!(
             "would be stopped\n{}",
             cli_views::runs(&list, amounts::now_us(), paint)

@@ -41,7 +41,7 @@ pub async fn run(
         .is_some()
     {
         return Err(Failure::usage(format!("{} is not empty", folder.display()))
-            .hint("name another folder with --to DIR"));
+            .hint("choose another folder with --to DIR"));
     }
     let root =
         Dir::open_ambient_dir(&folder, ambient_authority()).map_err(on_path("open", &folder))?;

@@ -34,7 +34,7 @@ const SHELL: [&str; 3] = [
 
 const EXEC_EXAMPLES: &str = "\
 Examples:
-  # a shell, where the run is
+  # open a shell in the run
   platform exec run-17
 
   # one command; exits with its exit code
@@ -42,7 +42,7 @@ Examples:
 
   platform exec run-17 -- cat results/loss.csv > loss.csv
 
-What it starts ends with it, and is in the audit.";
+Processes end with the session. Each session is recorded in the audit log.";
 
 /// `platform exec`.
 #[derive(Debug, Args)]
@@ -89,8 +89,9 @@ pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
     let stdin_sender = sender.clone();
     // Reading a terminal cannot be given up, so it has a thread that ends with the process.
     std::thread::spawn(move || read_input(&stdin_sender));
-    let mut resized = signal(SignalKind::window_change())
-        .map_err(|error| Failure::error(format!("cannot hear of the terminal's size: {error}")))?;
+    let mut resized = signal(SignalKind::window_change()).map_err(|error| {
+        Failure::error(format!("failed to watch for terminal resizes: {error}"))
+    })?;
     let code = loop {
         let chunk = tokio::select! {
             chunk = receive(&mut response) => chunk?,
@@ -100,7 +101,7 @@ pub async fn exec(client: &Client, printer: &Printer, args: Exec) -> Outcome {
             }
         };
         let Some(chunk) = chunk else {
-            return Err(connection_error("it ended without an exit code"));
+            return Err(connection_error("no exit code was received"));
         };
         match chunk.part {
             Some(Out::Output(bytes)) => printer.bytes(&bytes),
@@ -146,7 +147,7 @@ pub async fn capture_output(
             None => {}
         }
     }
-    Err(connection_error("it ended without an exit code"))
+    Err(connection_error("no exit code was received"))
 }
 
 /// Sends what comes in here until it ends, or nobody takes it.
@@ -170,7 +171,7 @@ Examples:
   # then open http://127.0.0.1:8888
   platform port-forward run-17 8888
 
-  # where 6006 is taken here
+  # if local port 6006 is in use
   platform port-forward run-17 6006 --local 7000";
 
 /// `platform port-forward`.
@@ -211,7 +212,7 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
     require_running(client, run).await?;
     let listener = TcpListener::bind(("127.0.0.1", local)).await;
     let listener = listener.map_err(|error| {
-        Failure::error(format!("cannot listen on port {local} here: {error}"))
+        Failure::error(format!("failed to listen on local port {local}: {error}"))
             .hint(format!("platform port-forward {run} {port} --local PORT"))
     })?;
     let address = listener
@@ -226,10 +227,10 @@ pub async fn port_forward(client: &Client, printer: &Printer, args: PortForward)
         printer.event(&mapping)?;
     } else {
         printer.text(&format!(
-            "{} leads to port {port} of {run}",
+            "{} forwards to port {port} of {run}",
             mapping.address
         ));
-        printer.note("Ctrl-C ends it; the run goes on");
+        printer.note("press Ctrl-C to stop forwarding; the run continues");
     }
     let request = VisitRequest {
         key: Some(rank_key(args.member)),
@@ -318,7 +319,7 @@ async fn open_session(
 async fn receive(response: &mut ResponseStream) -> Result<Option<Outward>, Failure> {
     match tokio::time::timeout(IDLE_TIMEOUT, response.next()).await {
         Ok(chunk) => chunk.map_err(connection_error),
-        Err(_) => Err(connection_error("nothing was heard of it for a minute")),
+        Err(_) => Err(connection_error("timed out after 60 s")),
     }
 }
 
@@ -335,7 +336,7 @@ fn rank_key(rank: u32) -> MemberKey {
 }
 
 fn connection_error(reason: impl std::fmt::Display) -> Failure {
-    Failure::unavailable(format!("the connection to the run broke off: {reason}"))
+    Failure::unavailable(format!("lost the connection to the run: {reason}"))
 }
 
 /// The run, if it is running.
@@ -345,7 +346,7 @@ pub async fn require_running(client: &Client, run: &str) -> Result<RunView, Fail
         return Ok(view);
     }
     Err(
-        Failure::error(format!("{run} does not run: it is {}", view.state))
+        Failure::error(format!("{run} is not running (state: {})", view.state))
             .hint(format!("platform runs show {run}")),
     )
 }

@@ -29,7 +29,7 @@ async fn list_matching(client: &Client, printer: &Printer, args: List) -> Outcom
     })?;
     if list.report.next.is_some() {
         printer.note(&format!(
-            "there are more; see them with --limit {}",
+            "more runs match; see them with --limit {}",
             args.limit.saturating_mul(5).min(MAX_PAGE_SIZE)
         ));
     }
@@ -103,7 +103,7 @@ async fn fetch_with_tracking(
                 printer.note(&format!("{run} has recorded no parameters or metrics"));
             }
             Err(_) => printer.note(&format!(
-                "the parameters and metrics of {run} cannot be read now"
+                "failed to fetch the parameters and metrics of {run}"
             )),
         }
     }
@@ -120,7 +120,7 @@ Examples:
   # the best of a sweep first
   platform runs list --array array-17 --sort \"metrics.accuracy desc\"
 
-Fields are metrics.NAME, params.NAME, tags.NAME, name, status, user, start_time. Texts stand in quotes.")]
+Fields are metrics.NAME, params.NAME, tags.NAME, name, status, user, start_time. Strings must be quoted.")]
 pub struct List {
     /// Only these states: queued, running, failed, …
     #[arg(long, value_name = "STATE", value_parser = RUN_STATES)]

@@ -11,13 +11,13 @@ use platform_proto::http::RunView;
 
 const EXAMPLES: &str = "\
 Examples:
-  # what it has written until now
+  # print the log so far
   platform logs run-17
 
-  # and what it writes from here on; exits with its exit code
+  # follow the log, and exit with the run's exit code
   platform logs -f run-17
 
-  # exactly the bytes, less terminal escapes (--raw keeps those too)
+  # save the log without terminal escapes (--raw keeps them)
   platform logs run-17 > run.log";
 
 /// `platform runs logs`.
@@ -101,7 +101,7 @@ pub async fn print(client: &Client, printer: &Printer, args: &Logs) -> Outcome {
             None => break,
             Some(reason) if retries >= 5 => {
                 return Err(Failure::unavailable(format!(
-                    "the log broke off at byte {offset}: {reason}"
+                    "the log download was interrupted at byte {offset}: {reason}"
                 )));
             }
             Some(_) => retries += 1,
@@ -131,7 +131,9 @@ fn empty_log_reason(run: &RunView) -> Option<String> {
     let (id, state) = (&run.id, &run.state);
     let is_waiting = run.attempts.is_empty() && run.ended_us.is_none();
     is_waiting.then(|| {
-        format!("{id} is {state} and has written nothing yet; why: platform runs explain {id}")
+        format!(
+            "{id} is {state} and has written nothing yet; see why with: platform runs explain {id}"
+        )
     })
 }
 
@@ -161,7 +163,9 @@ mod tests {
     fn explains_empty_log_of_queued_run() {
         assert_eq!(
             empty_log_reason(&fixtures::waiting()).as_deref(),
-            Some("run-18 is queued and has written nothing yet; why: platform runs explain run-18")
+            Some(
+                "run-18 is queued and has written nothing yet; see why with: platform runs explain run-18"
+            )
         );
         assert_eq!(empty_log_reason(&fixtures::run()), None);
     }

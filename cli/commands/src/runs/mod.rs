@@ -120,7 +120,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Runs) -> Outcome {
         Runs::Decisions { run } => decisions::list_for_run(client, printer, &run).await,
         Runs::Compare { runs } => match runs.as_slice() {
             [one] if !is_array(one) => {
-                Err(Failure::usage(format!("{one} alone cannot be compared"))
+                Err(Failure::usage(format!("nothing to compare {one} with"))
                     .allowed("two runs or more, or an array"))
             }
             runs => compare(client, printer, runs).await,

@@ -30,7 +30,7 @@ impl RunIds {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  # all metrics that it has, if they are few
+  # up to three of the run's metrics
   platform runs plot run-17
 
   platform runs plot run-17 loss val_loss

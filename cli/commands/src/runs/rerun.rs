@@ -39,7 +39,7 @@ pub struct Rerun {
 fn adapt_run_arg(arg: clap::Arg) -> clap::Arg {
     let affects_code = matches!(
         arg.get_help_heading(),
-        Some("Folder" | "Many at once" | "Pipeline")
+        Some("Folder" | "Arrays and sweeps" | "Pipeline")
     );
     match arg.get_id().as_str() {
         "command" => arg
@@ -120,7 +120,7 @@ async fn pin_packages(
             "{id} recorded no package versions, so its requirements are resolved again"
         )),
         (_, Some(image)) if !image.contains("@sha256:") => Some(format!(
-            "the tag {image} may name another image than it did for {id}"
+            "the tag {image} may point to a different image than it did for {id}"
         )),
         (None, None) => Some(format!(
             "{id} has no requirements, so it gets the packages that its node has now"

@@ -39,7 +39,7 @@ pub async fn run(client: &Client, printer: &Printer, run: &str) -> Outcome {
             let output = exec::capture_output(client, run, member, &COLLECTOR).await;
             let parse = |output: Vec<u8>| {
                 serde_json::from_slice(&output)
-                    .map_err(|error| Failure::error(format!("cannot read the stacks: {error}")))
+                    .map_err(|error| Failure::error(format!("failed to parse the stacks: {error}")))
             };
             (member, placement.node, output.and_then(parse))
         });

@@ -37,10 +37,13 @@ pub async fn wait(
             .await
             .map_err(|_| {
                 Failure::unavailable(format!(
-                    "not every run has ended within {}",
+                    "timed out after {} waiting for runs to end",
                     duration_ms(ms)
                 ))
-                .hint(format!("they go on: platform runs wait {}", runs.join(" ")))
+                .hint(format!(
+                    "the runs continue; to keep waiting: platform runs wait {}",
+                    runs.join(" ")
+                ))
             })??,
     };
     let mut code = exit::DONE;

@@ -66,8 +66,8 @@ async fn find(client: &Client, name: &str, version: u64) -> Result<ApprovalView,
         .into_iter()
         .find(|approval| approval.model == name && approval.version == version);
     found.ok_or_else(|| {
-        Failure::not_found(format!("{name} v{version} needs nobody's approval"))
-            .hint("see what does with: platform approvals list")
+        Failure::not_found(format!("no approval request found for {name} v{version}"))
+            .hint("list requests with: platform approvals list")
     })
 }
 

@@ -21,13 +21,13 @@ use tokio::sync::mpsc;
 
 const EXAMPLES: &str = "\
 Examples:
-  # the newest model of this folder's project, in staging
+  # deploy the current project's newest model to staging
   platform deploy
 
-  # try the newest version and serve it in staging
+  # validate the newest version and serve it in staging
   platform deploy document-classifier
 
-  # and then in production, step by step
+  # then roll it out gradually to production
   platform deploy document-classifier --production
 
   platform deploy churn --production --override memory=64G \\
@@ -35,8 +35,8 @@ Examples:
   platform deploy churn --production --override 'metric=rmse<=3.5' \\
       --reason \"a regression has no accuracy\"
 
-Overrides: replicas, gpus, cpu, memory, metric. What goes beyond the defaults wants a reason; what would leave \
-production with one replica, or untried, wants a second person: platform approvals list";
+Overrides: replicas, gpus, cpu, memory, metric. Exceeding a default requires a reason. Deploying to \
+production with one replica, or without validation, requires approval: platform approvals list";
 
 /// `platform deploy`.
 #[derive(Debug, Args)]
@@ -362,7 +362,7 @@ fn finish(
 ) -> Outcome {
     let Some(release) = find_release(deployment, version) else {
         return Err(Failure::error(format!(
-            "{} v{version} was deployed anew meanwhile",
+            "{} v{version} was replaced by a concurrent deploy",
             deployment.model
         )));
     };
@@ -372,22 +372,23 @@ fn finish(
             let detail = || release.detail.clone();
             let reason = validation_error
                 .or_else(detail)
-                .unwrap_or_else(|| "it failed".to_owned());
+                .unwrap_or_else(|| "unknown error".to_owned());
             Err(
-                Failure::error(format!("{name} v{version} is not served: {reason}")).hint(format!(
-                    "all that it wrote: platform deployments logs {name} --version {version}"
-                )),
+                Failure::error(format!("failed to deploy {name} v{version}: {reason}")).hint(
+                    format!("view the logs: platform deployments logs {name} --version {version}"),
+                ),
             )
         }
         "retired" => Err(Failure::error(format!(
-            "{name} v{version} is served no more: it was stopped, or another version took its place"
+            "{name} v{version} is no longer served: it was stopped or replaced by another version"
         ))
         .hint(format!(
-            "see who did that: platform deployments history {name}"
+            "view the history: platform deployments history {name}"
         ))),
         "awaiting-approval" => {
             printer.note(&format!(
-                "a second person has to agree: {}\nthey do with: platform approvals approve {name}/v{version}",
+                "approval required: {}\na second person can approve with: platform approvals approve \
+                 {name}/v{version}",
                 release.approval.iter().flat_map(|approval| &approval.needed_for).cloned().collect::<Vec<_>>().join("; ")
             ));
             Ok(exit::DONE)

@@ -44,7 +44,7 @@ pub enum Deployments {
 Examples:
   platform deployments traffic churn --since 1d
 
-  # what answered just then
+  # traffic at one point in time
   platform deployments traffic churn --at 2026-11-01T08:30:00Z")]
     Traffic {
         /// Model
@@ -58,9 +58,10 @@ Examples:
         at: Option<String>,
     },
     /// Show which input columns have drifted from the training data
-    #[command(after_help = "\
-It takes a model that was registered with reference=, the inputs that it was trained on. PSI is the population \
-stability index: steady below 0.1, moved from 0.25 on. The exit code is 0 whatever has moved.")]
+    #[command(
+        after_help = "The model must be registered with reference=, its training inputs. PSI is the population stability \
+     index: steady below 0.1, moved at 0.25 or above. Drift does not affect the exit code."
+    )]
     Drift {
         /// Model
         #[arg(value_name = "NAME")]
@@ -336,11 +337,12 @@ async fn promote(client: &Client, printer: &Printer, name: &str, version: Option
         let version_suffix = version
             .map(|version| format!(" v{version}"))
             .unwrap_or_default();
-        return Err(
-            Failure::not_found(format!("nothing of {name}{version_suffix} is staged")).hint(
-                format!("deploy it with: platform deploy {name} --production"),
-            ),
-        );
+        return Err(Failure::not_found(format!(
+            "no staged release found for {name}{version_suffix}"
+        ))
+        .hint(format!(
+            "deploy it with: platform deploy {name} --production"
+        )));
     };
     let request = DeploymentRequest {
         model: name.to_owned(),

@@ -53,8 +53,8 @@ pub async fn show(
     };
     if let Some(page) = page {
         std::fs::write(page, cli_views::drift_page(&drift)).map_err(|error| {
-            Failure::error(format!("cannot write {}: {error}", page.display()))
-                .hint("--html takes a file in a folder that can be written")
+            Failure::error(format!("failed to write {}: {error}", page.display()))
+                .hint("pass --html a path in a writable folder")
         })?;
         printer.note(&format!("written to {}", page.display()));
     }

@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  # its example
+  # use the model's registered example
   platform predict churn
 
   platform predict churn '[{\"age\": 25, \"spent\": 2.0}]'
   platform predict churn --version 3 @rows.json
   platform predict churn @customers.csv
 
-  # the same, by HTTP
+  # the equivalent HTTP request
   curl $URL/churn -H \"Authorization: Bearer $TOKEN\" --data @rows.json";
 
 /// `platform predict`.
@@ -49,7 +49,7 @@ Examples:
       '{\"rows\": [{\"age\": 25, \"spent\": 2.0}], \"labels\": [\"stays\"]}'
   platform label churn @customers.csv --label-column churned
 
-  # the same, by HTTP
+  # the equivalent HTTP request
   curl $URL/churn/labels -H \"Authorization: Bearer $TOKEN\" --data @labelled.json")]
 pub struct Label {
     /// Model
@@ -106,8 +106,8 @@ impl Body {
     /// The query parameters that select CSV columns.
     fn columns(&self, inputs: Vec<String>, label: Option<String>) -> Result<Query, Failure> {
         if matches!(self, Self::Json(_)) && (!inputs.is_empty() || label.is_some()) {
-            let failure = Failure::usage("a column is named, but the rows are not CSV");
-            return Err(failure.hint("give @FILE.csv, or leave out the option"));
+            let failure = Failure::usage("--input-column and --label-column require CSV input");
+            return Err(failure.hint("pass @FILE.csv, or omit the option"));
         }
         let inputs = inputs.into_iter().map(|name| ("input_column", Some(name)));
         Ok(inputs.chain([("label_column", label)]).collect())
@@ -201,9 +201,9 @@ fn not_served(name: &str, requested: Option<u64>, served: Option<u64>) -> Failur
     );
     Failure::not_found(format!("{name} is not served {target}")).hint(match served {
         Some(version) => {
-            format!("v{version} is: platform predict {name} --version {version} ROWS")
+            format!("v{version} is available: platform predict {name} --version {version} ROWS")
         }
-        None => format!("see where it is with: platform deployments show {name}"),
+        None => format!("check its status with: platform deployments show {name}"),
     })
 }
 
@@ -213,15 +213,15 @@ fn read_rows(rows: RowSource) -> Result<Body, Failure> {
     let (text, source) = match rows {
         RowSource::Inline(text) if Path::new(&text).is_file() => {
             return Err(Failure::usage(format!("`{text}` is a file, not rows"))
-                .hint(format!("to send what is in it: @{text}")));
+                .hint(format!("to send its contents, use @{text}")));
         }
-        RowSource::Inline(text) => (text, "what was typed".to_owned()),
+        RowSource::Inline(text) => (text, "the ROWS argument".to_owned()),
         RowSource::File(path) => (read_text(&path)?, path.display().to_string()),
         RowSource::Stdin => {
             let mut bytes = Vec::new();
-            std::io::stdin()
-                .read_to_end(&mut bytes)
-                .map_err(|error| Failure::error(format!("cannot read standard input: {error}")))?;
+            std::io::stdin().read_to_end(&mut bytes).map_err(|error| {
+                Failure::error(format!("failed to read standard input: {error}"))
+            })?;
             let text = agent_host::text::decode(&bytes).map_err(not_text("standard input"))?;
             (text, "standard input".to_owned())
         }
@@ -229,8 +229,8 @@ fn read_rows(rows: RowSource) -> Result<Body, Failure> {
     match to_json_document(&text) {
         Some(json) if !is_named_csv => Ok(Body::Json(json)),
         _ if is_named_csv || text.trim().contains(['\n', '\r']) => Ok(Body::Csv(text)),
-        _ => Err(Failure::usage(format!("{source} is not JSON, nor CSV with a header and rows"))
-            .allowed(r#"CSV, or rows as [{"age": 25}, ...], as one {"age": 25} a line, or as {"columns": {"age": [25, ...]}}"#)
+        _ => Err(Failure::usage(format!("{source} is neither JSON nor CSV with a header and rows"))
+            .allowed(r#"CSV, or rows as [{"age": 25}, ...], as one {"age": 25} per line, or as {"columns": {"age": [25, ...]}}"#)
             .hint("to send a file: @rows.csv or @rows.json")),
     }
 }
@@ -279,7 +279,7 @@ mod tests {
     fn not_served_error_suggests_available_version() {
         insta::assert_snapshot!(not_served("churn", None, Some(3)), @r"
         churn is not served in production
-          hint: v3 is: platform predict churn --version 3 ROWS
+          hint: v3 is available: platform predict churn --version 3 ROWS
         ");
         let unserved = not_served("churn", Some(3), None).body;
         assert_eq!(unserved.message, "churn is not served as v3");
@@ -294,7 +294,7 @@ mod tests {
         let error = read_rows(RowSource::Inline(argument.clone())).unwrap_err();
         assert_eq!(
             error.body.hint,
-            Some(format!("to send what is in it: @{argument}"))
+            Some(format!("to send its contents, use @{argument}"))
         );
         let table = read_rows(RowSource::File(file.path().to_owned())).unwrap();
         assert_eq!(table, Body::Csv("a,b\n1,2\n".to_owned()));

@@ -24,12 +24,11 @@ const KEYS: &str = "replicas=N, gpus=N, cpu=N, memory=SIZE, metric='KEY>=NUMBER'
 
 /// `KEY=VALUE` of a default that may be left.
 pub fn serving_override(text: &str) -> Result<ServingOverride, Failure> {
-    let unknown =
-        || Failure::usage(format!("`{text}` is no default that may be left")).allowed(KEYS);
+    let unknown = || Failure::usage(format!("invalid override `{text}`")).allowed(KEYS);
     let (key, value) = text.split_once('=').ok_or_else(unknown)?;
     let count = || {
         let invalid =
-            || Failure::usage(format!("`{value}` is no number for {key}")).allowed("0, 1, 2, …");
+            || Failure::usage(format!("invalid number `{value}` for {key}")).allowed("0, 1, 2, …");
         value.trim().parse().map_err(|_| invalid())
     };
     match key.trim() {
@@ -80,7 +79,7 @@ enum ServingField {
 /// `max-replicas=20`.
 pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
     let unknown = || {
-        Failure::usage(format!("`{text}` is no setting of serving")).allowed(
+        Failure::usage(format!("invalid serving setting `{text}`")).allowed(
             "replicas=N, max-replicas=N, gpus=N, cpu=N, memory=SIZE, min-accuracy=0.75, approval-timeout=24h, \
              busy=70%, staging-idle-timeout=15m, image.FRAMEWORK=IMAGE, image.default=IMAGE",
         )
@@ -151,9 +150,9 @@ pub fn release(text: &str) -> Result<(String, u64), Failure> {
         (!name.is_empty() && version > 0).then(|| (name.to_owned(), version))
     };
     read().ok_or_else(|| {
-        Failure::usage(format!("`{text}` is no release"))
-            .allowed("NAME/vN, as in churn/v3")
-            .hint("see them with: platform approvals list")
+        Failure::usage(format!("invalid release `{text}`"))
+            .allowed("NAME/vN, such as churn/v3")
+            .hint("list approval requests with: platform approvals list")
     })
 }
 

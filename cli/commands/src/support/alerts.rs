@@ -32,6 +32,9 @@ pub async fn print_summary(client: &Client, printer: &Printer) {
         ));
     }
     if alerts.len() > MAX_INLINE_ALERTS {
-        printer.note(&format!("all {} of them: platform alerts", alerts.len()));
+        printer.note(&format!(
+            "list all {} alerts: platform alerts",
+            alerts.len()
+        ));
     }
 }

@@ -8,13 +8,13 @@ use platform_proto::http::{BuddyList, BuddyRequest};
 
 const EXAMPLES: &str = "\
 Examples:
-  # your buddy; for a platform administrator, everybody's
+  # show your buddy (platform administrators see all buddies)
   platform people buddy
 
-  # ben is given newcomers from now on
+  # make ben a volunteer for new users
   platform people buddy ben --volunteer
 
-  # eve is ana's buddy
+  # make eve ana's buddy
   platform people buddy ana --set eve
 
 Each new user gets one of the volunteers, who is notified when that user's first deployment fails.";

@@ -79,7 +79,7 @@ fn enum_parser<T: Copy + Send + Sync>(
         all.iter()
             .copied()
             .find(|value| name(*value) == given)
-            .ok_or("not a possible value")
+            .ok_or("invalid value")
     })
 }
 
@@ -92,7 +92,7 @@ impl Add {
             title: self.title,
             place: self.place,
             start: start.ok_or_else(|| {
-                Failure::usage("the event has no start").hint("add --at 2027-01-12T14:00")
+                Failure::usage("the event has no start").hint("missing start time for the event")
             })?,
             duration_ms: self.duration_ms.unwrap_or(if is_tip {
                 7 * 24 * HOUR_MS
@@ -126,7 +126,7 @@ pub async fn run(client: &Client, printer: &Printer, subcommand: Calendar) -> Ou
                 .into_iter()
                 .find(|event| event.id == id)
                 .ok_or_else(|| {
-                    Failure::not_found(format!("the calendar has no event {id}"))
+                    Failure::not_found(format!("calendar event {id} not found"))
                         .hint("see the events with: platform calendar list --all")
                 })?;
             if !dry_run {

@@ -12,7 +12,7 @@ Examples:
   # this month
   platform friction
 
-  # the last 7 days, and whom to talk to
+  # the last 7 days, with the affected users
   platform friction --since 7d --names";
 
 /// `platform friction`.
@@ -48,8 +48,9 @@ pub async fn run(client: &Client, printer: &Printer, args: Friction) -> Outcome 
         };
         let counting: FrictionCounting = client.put("/v1/friction/counting", &request).await?;
         return printer.finish(&counting, |_| match counting.on {
-            true => "friction is counted".to_owned(),
-            false => "friction is not counted; stored events stay until they expire".to_owned(),
+            true => "friction event collection is on".to_owned(),
+            false => "friction event collection is off; stored events remain until they expire"
+                .to_owned(),
         });
     }
     let mut query = Vec::new();

@@ -85,7 +85,7 @@ impl ChannelArgs {
 platform notifications add [OPTIONS]
        <--slack <URL>|--email <ADDRESS>|--webhook <URL>> <NAME>", after_help = "\
 Examples:
-  # asks for the URL, and does not show it
+  # prompts for the URL without echoing it
   platform notifications add chat --slack -
 
   platform notifications add mail --email ana@example.com \\
@@ -129,7 +129,7 @@ pub struct Add {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  # asks for the password
+  # prompts for the password
   platform notifications mail-server smtp.example.com --from ml@example.com \\
       --user ml
 

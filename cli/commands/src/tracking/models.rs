@@ -22,17 +22,17 @@ pub enum Models {
     /// Register a model that was saved elsewhere as a new version
     #[command(after_help = "\
 Examples:
-  # a folder of save_pretrained
+  # a folder written by save_pretrained
   platform models import ./bert-sentiment sentiment
 
-  # what it is taken for, and what it needs
+  # show the detected framework and requirements
   platform models import model.pkl churn --dry-run
 
-  # of several models in a folder, this one
+  # select one of several models in a folder
   platform models import ./export churn --framework onnx
 
-Known are models of transformers, PyTorch, TensorFlow and Keras, scikit-learn, XGBoost, LightGBM and \
-ONNX, and pickles of any class with a method predict. What a file is, its bytes say; none is loaded. \
+Supports transformers, PyTorch, TensorFlow and Keras, scikit-learn, XGBoost, LightGBM and \
+ONNX, and pickles of any class with a predict method. Formats are detected by content; no file is loaded. \
 Packages come from a requirements.txt in the folder, if there is one.")]
     Import(Import),
     /// Compare the framework, packages, inputs and files of two versions

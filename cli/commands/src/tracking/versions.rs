@@ -35,7 +35,7 @@ async fn fetch_versions(client: &Client, args: &VersionPair) -> Result<[ModelVer
     let model: ModelView = client.get(&format!("/v1/models/{}", escape(name))).await?;
     if model.contents_hidden {
         let message = format!(
-            "model {name} belongs to tenant {}, which alone sees what its versions are made of",
+            "model {name} belongs to tenant {}, and only its members can view the contents of its versions",
             model.tenant
         );
         return Err(Failure::forbidden(message).hint("ask a member of that tenant"));

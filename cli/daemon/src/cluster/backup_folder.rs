@@ -49,7 +49,7 @@ pub struct BackupSummary {
 pub fn blob_path(folder: &Path, sha256: &str) -> Result<PathBuf, Failure> {
     if !is_sha256(sha256) {
         return Err(Failure::error(format!(
-            "the list of files has {sha256:?}, which is not a SHA-256"
+            "invalid SHA-256 {sha256:?} in the file list"
         )));
     }
     Ok(folder.join("blobs").join(&sha256[..2]).join(&sha256[2..]))
@@ -79,7 +79,7 @@ impl Manifest {
                 "{} is not a complete backup: {MANIFEST}: {cause}",
                 folder.display()
             ))
-            .allowed("a folder in which `platform cluster backup create` has finished")
+            .allowed("a folder written by a completed `platform cluster backup create`")
         };
         let bytes = fs::read(&path).map_err(|error| invalid(error.to_string()))?;
         let manifest: Self =

@@ -196,7 +196,9 @@ pub async fn download(
     let mut hasher = Sha256::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            Failure::unavailable(format!("the backup broke off at {route}: {error}"))
+            Failure::unavailable(format!(
+                "backup download from {route} was interrupted: {error}"
+            ))
         })?;
         if let Ok(chunk) = frame.into_data() {
             hasher.update(&chunk);
@@ -219,10 +221,11 @@ async fn create(
         .map_err(on_path("read", folder))?
         .flatten();
     if !lock_path.exists() && entries.any(|entry| entry.file_name() != "lost+found") {
-        return Err(
-            Failure::usage(format!("{} has other files", folder.display()))
-                .allowed("a new or empty folder, or an earlier backup"),
-        );
+        return Err(Failure::usage(format!(
+            "{} is not empty and is not a backup folder",
+            folder.display()
+        ))
+        .allowed("a new or empty folder, or an earlier backup"));
     }
     let lock_file = File::create(&lock_path).map_err(on_path("write", &lock_path))?;
     let locked = FileLock::take_over(&lock_file).map_err(on_path("lock", &lock_path))?;
@@ -299,7 +302,7 @@ async fn save_file(
         return Ok(Some(size_bytes));
     }
     let partial = part_path(folder, sha256).with_extension("partial");
-    let mut last_failure = to_failure(format!("file {sha256} arrived with other content"));
+    let mut last_failure = to_failure(format!("checksum mismatch in downloaded file {sha256}"));
     for _ in 0..MAX_DOWNLOAD_ATTEMPTS {
         match download(client, &format!("/v1/blobs/{sha256}"), &partial, bar).await {
             Ok(actual) if actual == sha256 => {
@@ -346,7 +349,8 @@ pub async fn restore(printer: &Printer, args: Restore) -> Outcome {
     };
     printer.note(&format!("restored; start it: {start}\nusers' tokens stay valid; set secrets and notification channels again"));
     if args.standalone {
-        printer.note("a node whose agent folder is gone stays `lost`; a minute after the start, admit it: platform nodes give-up NODE");
+        printer.note("a node that lost its agent folder stays `lost`; to readmit it, wait a minute after start-up and \
+         run: platform nodes give-up NODE");
     } else {
         printer.note("coordinators and agents must join again: platform cluster token");
     }
@@ -360,7 +364,9 @@ async fn restore_folder(
 ) -> Result<BackupSummary, Failure> {
     let folder = &args.file;
     if folder.canonicalize().ok() == data.canonicalize().ok() {
-        return Err(Failure::usage("--data is the backup itself").allowed("an empty folder"));
+        return Err(
+            Failure::usage("--data must not be the backup folder").allowed("an empty folder")
+        );
     }
     let target = parse_database(args.database.as_deref())?
         .unwrap_or_else(|| Database::sqlite(&data.join("tracking")));
@@ -405,11 +411,11 @@ pub(crate) fn summary_text(summary: &backup::Summary) -> String {
         ("as of", amounts::utc(summary.time_us)),
         (
             "runs",
-            format!("{}, {} of them not ended", summary.runs, summary.live_runs),
+            format!("{} ({} active)", summary.runs, summary.live_runs),
         ),
         ("nodes", summary.nodes.to_string()),
         ("tenants", summary.tenants.to_string()),
         ("tokens", summary.tokens.to_string()),
-        ("records for the books", summary.outbox.to_string()),
+        ("pending database records", summary.outbox.to_string()),
     ])
 }

@@ -183,20 +183,20 @@ fn no_leader_error(view: &ClusterView) -> Option<Failure> {
     let (voters, reachable) = count_voters(view);
     let quorum = voters / 2 + 1;
     if reachable >= quorum {
-        let failure = "no coordinator leads at the moment, though enough of them are heard";
-        return Some(Failure::unavailable(failure).hint("ask again in a few seconds"));
+        let failure = "the cluster has a quorum but has not elected a leader yet";
+        return Some(Failure::unavailable(failure).hint("retry in a few seconds"));
     }
     let unreachable = view.coordinators.iter().filter(|member| !member.heard);
     let unreachable: Vec<String> = unreachable
         .map(|member| format!("{} at {}", member.id, member.address))
         .collect();
     let failure = Failure::unavailable(format!(
-        "no coordinator leads: {quorum} of {voters} are needed to agree on anything, and {reachable} can be heard; \
-         runs go on, and nothing new is taken"
+        "the cluster has no leader: a quorum needs {quorum} of {voters} coordinators, with only {reachable} \
+         reachable; existing runs continue, but no new work is accepted"
     ));
     Some(failure.hint(format!(
-        "start those that are not heard: {}. If they are gone for good, stop the others, and on the machine of the \
-         one whose log reaches furthest see what would be lost: platform cluster recover --reason TEXT",
+        "start the unreachable coordinators: {}. If they are permanently lost, stop the others and preview a \
+         recovery on the one with the most recent log: platform cluster recover --reason TEXT",
         unreachable.join(", ")
     )))
 }
@@ -216,8 +216,7 @@ fn count_voters(view: &ClusterView) -> (usize, usize) {
 /// The coordinators, and how many more may fail.
 fn status_text(view: &ClusterView, paint: Paint) -> String {
     if view.coordinators.is_empty() {
-        let text =
-            "one coordinator, on its own machine; `platform coordinator init` begins a cluster";
+        let text = "standalone coordinator; create a cluster with `platform coordinator init`";
         return match &view.storage {
             Some(stored) => format!(
                 "{text}\n\n{}{}",
@@ -260,8 +259,8 @@ fn status_text(view: &ClusterView, paint: Paint) -> String {
     let (voters, reachable) = count_voters(view);
     let spare = reachable.saturating_sub(voters / 2 + 1);
     let may_fail = match spare {
-        _ if reachable <= voters / 2 => "too many have failed".to_owned(),
-        0 => "none: with one less nothing can be agreed on".to_owned(),
+        _ if reachable <= voters / 2 => "none: quorum is lost".to_owned(),
+        0 => "none: one more failure loses quorum".to_owned(),
         spare => match &view.storage {
             Some(stored) => storage::fault_tolerance(stored, voters),
             None => format!("{spare} of {voters} for the log; copies of files were not checked"),
@@ -298,7 +297,8 @@ async fn token(client: &Client, printer: &Printer, request: JoinTokenRequest) ->
     };
     let minutes = created.expires_us.saturating_sub(amounts::now_us()) / 60_000_000;
     printer.note(&format!(
-        "lets one {role} join, once, within {minutes} minutes; there, it asks for the token: {join_command}"
+        "single-use {role} join token, valid for {minutes} minutes; run this on the new machine and enter \
+         it: {join_command}"
     ));
     printer.finish(&created, |_| created.token.clone())
 }
@@ -307,7 +307,7 @@ async fn transfer_leader(client: &Client, printer: &Printer, id: u64) -> Outcome
     let request = LeaderRequest { coordinator: id };
     let view: ClusterView = client.post("/v1/cluster/leader", &request).await?;
     printer.finish(&view, |_| {
-        format!("coordinator {id} is asked to lead; see: platform cluster status")
+        format!("requested leadership transfer to coordinator {id}; see: platform cluster status")
     })
 }
 
@@ -334,7 +334,7 @@ async fn check_removal(client: &Client, printer: &Printer, id: u64, force: bool)
 async fn remove(client: &Client, printer: &Printer, id: u64, force: bool, yes: bool) -> Outcome {
     if !yes {
         printer.confirm(&format!(
-            "let coordinator {id} go for good? it can only join again as a new one"
+            "permanently remove coordinator {id}? it can only rejoin as a new member"
         ))?;
     }
     let view: ClusterView = client
@@ -346,14 +346,14 @@ async fn remove(client: &Client, printer: &Printer, id: u64, force: bool, yes: b
 async fn revoke(client: &Client, printer: &Printer, node: &str, yes: bool) -> Outcome {
     if !yes {
         printer.confirm(&format!(
-            "refuse the agent of {node}? its runs are stopped when its lease ends"
+            "revoke the certificates of {node}? its runs stop when its lease expires"
         ))?;
     }
     let view: ClusterView = client
         .delete(&format!("/v1/cluster/agents/{}", escape(node)))
         .await?;
     printer.finish(&view, |_| {
-        format!("the agent of {node} is refused; to let it in: platform cluster token --role agent --node {node}")
+        format!("revoked the certificates of {node}; to let it rejoin: platform cluster token --role agent --node {node}")
     })
 }
 
@@ -366,7 +366,7 @@ async fn save(client: &Client, printer: &Printer, file: &Path) -> Outcome {
     let summary = backup::inspect(&partial).map_err(|error| Failure::error(error.to_string()))?;
     std::fs::rename(&partial, file).map_err(on_path("write", file))?;
     printer.result(&summary, |_| summary_text(&summary))?;
-    printer.note(&format!("saved and checked: {}", file.display()));
+    printer.note(&format!("saved and verified: {}", file.display()));
     Ok(exit::DONE)
 }
 
@@ -387,8 +387,10 @@ fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome
     .map_err(failed)?;
     printer.result(&survivor, |_| recover_text(&survivor))?;
     if !force {
-        return Err(Failure::usage("nothing was changed: this cannot be undone")
-            .hint("bring the others back if there is any way; else say it again with --force"));
+        return Err(
+            Failure::usage("nothing was changed: recovery cannot be undone")
+                .hint("restore the other coordinators if possible; otherwise rerun with --force"),
+        );
     }
     printer.note(&format!(
         "start it: platform coordinator --data {}\nthen let others join: platform cluster token --role coordinator",
@@ -400,8 +402,8 @@ fn recover(printer: &Printer, data: &Path, reason: &str, force: bool) -> Outcome
 fn recover_text(survivor: &backup::Survivor) -> String {
     let removed: Vec<String> = survivor.given_up.iter().map(u64::to_string).collect();
     format!(
-        "coordinator {} goes on alone, with a log that ends at {} (index {}).\n\
-         Given up for good: {}. Whatever they acknowledged after that moment is lost: runs, their ends, \
+        "coordinator {} continues as the only member, with a log that ends at {} (index {}).\nPermanently \
+         removed coordinators: {}. Anything they acknowledged after that time is lost: runs, results, \
          quotas, charges. They must never be started again.",
         survivor.id,
         amounts::utc(survivor.time_us),

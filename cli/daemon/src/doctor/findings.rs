@@ -166,19 +166,19 @@ fn driver(facts: &NodeFacts) -> Finding {
         }
         (Some((version, _)), ..) => bad(
             "driver",
-            format!("{version}, and it tells of no device"),
+            format!("{version}, but it reports no devices"),
             "see dmesg and nvidia-smi",
         ),
         (None, true, _) => bad(
             "driver",
-            "loaded, and tells of no device",
-            "nvidia-smi says why",
+            "loaded, but reports no devices",
+            "run nvidia-smi for details",
         ),
         (None, false, 0) => good("driver", "none: a node without GPUs"),
         (None, false, missing) => bad(
             "driver",
-            format!("none that answers, and {missing} GPUs on the bus"),
-            "install NVIDIA's driver, or see dmesg for what is wrong with it",
+            format!("not responding, with {missing} GPUs on the bus"),
+            "install the NVIDIA driver, or check dmesg for driver errors",
         ),
     }
 }
@@ -193,25 +193,25 @@ fn devices(facts: &NodeFacts) -> Vec<Finding> {
     if has_devices && facts.unusable.is_empty() && facts.missing_devices > 0 {
         findings.push(degraded(
             "GPUs",
-            format!("{} more are of no use", facts.missing_devices),
-            "see dmesg and nvidia-smi: the driver does not offer them",
+            format!("{} more found but unusable", facts.missing_devices),
+            "check dmesg and nvidia-smi: the driver does not expose them",
         ));
     }
     if facts.integrated > 0 {
         findings.push(degraded(
             "GPUs",
             format!(
-                "{} integrated, with the memory of the machine",
+                "{} integrated, sharing system memory",
                 facts.integrated
             ),
-            "no driver holds runs to a part of it: give them whole GPUs, and --memory for what they need in all",
+            "the driver cannot limit their memory: request whole GPUs, and set --memory to the run's total need",
         ));
     }
     if facts.lacks_fabric {
         findings.push(bad(
             "NVSwitches",
-            "GPUs are not joined to them, and CUDA fails there",
-            "systemctl enable --now nvidia-fabricmanager, of the driver's very version",
+            "GPUs are not connected to the fabric, so CUDA fails on them",
+            "systemctl enable --now nvidia-fabricmanager (its version must match the driver's)",
         ));
     }
     findings
@@ -229,21 +229,21 @@ fn docker(facts: &NodeFacts) -> Finding {
                     docker.version,
                     folder.display()
                 ),
-                "free some: docker system prune",
+                "free disk space: docker system prune",
             ),
         },
         Err(error) => {
-            let fix = "systemctl status docker; where there is no engine, install one";
+            let fix = "check systemctl status docker, or install Docker";
             match facts.containers_only {
                 true => bad(
                     what,
                     error,
-                    format!("it takes containers alone, and can run nothing: {fix}"),
+                    format!("this node is containers-only, so it can run nothing: {fix}"),
                 ),
                 false => degraded(
                     what,
                     error,
-                    format!("runs with --image go elsewhere: {fix}"),
+                    format!("runs with --image cannot use this node: {fix}"),
                 ),
             }
         }
@@ -256,19 +256,20 @@ fn isolation(facts: &NodeFacts) -> Vec<Finding> {
     if facts.is_shared && !facts.containers_only {
         findings.push(degraded(
             "isolation",
-            "runs without an image are processes of root here, which can read what others' have",
+            "runs without an image run as root and can read other runs' data",
             install::CONTAINERS_ONLY_HINT,
         ));
     }
     findings.push(match facts.unconfined {
         None => good(
             "files",
-            "runs without an image are kept from the platform's own",
+            "runs without an image cannot access platform files",
         ),
         Some(what) => degraded(
             "files",
             format!("runs without an image {what}"),
-            "boot Linux 5.19 or later, with landlock in its lsm= setting; until then share this node by containers alone",
+            "boot Linux 5.19 or later with landlock in lsm=; until then, allow only containers if this node \
+             is shared",
         ),
     });
     findings
@@ -288,7 +289,7 @@ fn container_toolkit(facts: &NodeFacts) -> Finding {
         None => bad(what, version_text, install),
         Some(_) => bad(
             what,
-            format!("{version_text}, by which an image can take the node (CVE-2025-23266)"),
+            format!("{version_text}, vulnerable to container escape (CVE-2025-23266)"),
             install,
         ),
     }
@@ -303,8 +304,8 @@ fn cgroups(facts: &NodeFacts) -> Finding {
     if !facts.has_writable_cgroups {
         return degraded(
             what,
-            format!("{version}, and not writable"),
-            "runs without --image are held to no memory or processors: start the agent as root",
+            format!("{version}, not writable"),
+            "runs without --image have no memory or CPU limits: start the agent as root",
         );
     }
     match facts.has_cgroup_v2 || !facts.has_devices() {
@@ -312,26 +313,24 @@ fn cgroups(facts: &NodeFacts) -> Finding {
         false => degraded(
             what,
             version,
-            "GPU memory is held by watching alone: systemd.unified_cgroup_hierarchy=1",
+            "GPU memory limits are enforced only by polling: boot with systemd.unified_cgroup_hierarchy=1",
         ),
     }
 }
 
 fn mps(facts: &NodeFacts) -> Finding {
     match (facts.has_mps, facts.mps_enabled) {
-        (true, true) => good("MPS", "there, and in use"),
+        (true, true) => good("MPS", "installed and enabled"),
         (true, false) => good(
             "MPS",
-            "there; with `platform agent --mps` it holds runs that share a GPU",
+            "installed; enforce GPU shares with `platform agent --mps`",
         ),
-        (false, false) => good(
-            "MPS",
-            "not there; runs that share a GPU are held without it",
-        ),
+        (false, false) => good("MPS", "not installed; GPU shares are enforced without it"),
         (false, true) => degraded(
             "MPS",
-            "not there, and the agent's settings ask for it",
-            "install the part of the driver with nvidia-cuda-mps-control; until then runs are held without it",
+            "enabled in the agent's settings, but not installed",
+            "install the driver package with nvidia-cuda-mps-control; until then GPU shares are enforced \
+             without MPS",
         ),
     }
 }
@@ -359,7 +358,8 @@ fn python(facts: &NodeFacts) -> Finding {
 fn disk(facts: &NodeFacts) -> Option<Finding> {
     let free_mib = facts.disk_free_mib?;
     let found = format!("{} GiB free", free_mib >> 10);
-    let fix = "free some: docker system prune; or mount a larger disk at the agent's folder";
+    let fix =
+        "free space with docker system prune, or mount a larger disk at the agent's data folder";
     Some(match free_mib {
         _ if facts.is_disk_full => bad("disk", found, fix),
         0..LOW_DISK_MIB => degraded("disk", found, fix),
@@ -373,12 +373,12 @@ fn clock(facts: &NodeFacts) -> Finding {
         Some(false) => degraded(
             "clock",
             "not synchronised",
-            "logs and metrics are told with its time: timedatectl set-ntp true, or see chronyc sources",
+            "log and metric timestamps may be wrong: run timedatectl set-ntp true, or check chronyc sources",
         ),
         None => degraded(
             "clock",
-            "nothing here says whether it is right",
-            "logs and metrics are told with its time: install chrony or systemd-timesyncd",
+            "synchronisation status unknown",
+            "log and metric timestamps may be wrong: install chrony or systemd-timesyncd",
         ),
     }
 }
@@ -388,14 +388,14 @@ fn membership(facts: &NodeFacts) -> Vec<Finding> {
     if facts.is_certificate_expired {
         findings.push(bad(
             "membership",
-            "its certificate has ended, for the node was off for over a day",
+            "the certificate expired because the node was offline for over a day",
             "join again: platform agent install --join-file -",
         ));
     }
     if let Some(name) = &facts.mismatched_name {
         findings.push(bad(
             "membership",
-            format!("it has joined as {name}, and its settings say otherwise"),
+            format!("the node joined as {name}, but its settings have a different name"),
             format!("platform agent install --replace --node {name}"),
         ));
     }
@@ -408,7 +408,7 @@ fn coordinators(facts: &NodeFacts) -> Vec<Finding> {
         return vec![degraded("coordinators", "none known", fix)];
     }
     let is_any_reachable = facts.coordinators.iter().any(|(_, error)| error.is_none());
-    let fix = "is it up, and does a firewall let this node through?";
+    let fix = "check that the coordinator is running and that no firewall blocks this node";
     let findings = facts
         .coordinators
         .iter()
@@ -438,7 +438,7 @@ fn service(facts: &NodeFacts) -> Vec<Finding> {
     if facts.has_old_watchdog {
         findings.push(degraded(
             "watchdog",
-            "it holds runs with the program of before an upgrade",
+            "still running the binary from before the upgrade",
             install::RESTART_WATCHDOG_HINT,
         ));
     }

@@ -48,7 +48,7 @@ async fn collect_facts(data: &Path, url: Option<&str>) -> Result<NodeFacts, Fail
     });
     let (driver, sample) = probe
         .await
-        .map_err(|error| Failure::error(format!("cannot read the devices: {error}")))?;
+        .map_err(|error| Failure::error(format!("failed to query devices: {error}")))?;
     let configured = std::fs::read_to_string(SETTINGS).unwrap_or_default();
     let configured: toml::Table = configured.parse().unwrap_or_default();
     let membership = agent::membership::load(data).ok().flatten();
@@ -129,6 +129,9 @@ async fn check_reachable(url: &str) -> Result<(), String> {
     match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", CONNECT_TIMEOUT.as_secs())),
+        Err(_) => Err(format!(
+            "connection timed out after {} s",
+            CONNECT_TIMEOUT.as_secs()
+        )),
     }
 }

@@ -51,7 +51,7 @@ fn unusable(what: &str, remedy: &str) -> UnusableGpu {
 fn finding_for(facts: &NodeFacts, check: &str) -> (Health, String) {
     let findings = evaluate(facts);
     let finding = findings.iter().find(|finding| finding.what == check);
-    let finding = finding.unwrap_or_else(|| panic!("nothing of {check}"));
+    let finding = finding.unwrap_or_else(|| panic!("no finding for {check}"));
     assert_eq!(
         finding.health == Health::Good,
         finding.fix.is_empty(),
@@ -158,7 +158,7 @@ fn reports_each_fault_with_severity_and_fix() {
         ("isolation", Health::Lacking, "security.md", |facts| {
             facts.is_shared = true
         }),
-        ("control groups", Health::Lacking, "watching", |facts| {
+        ("control groups", Health::Lacking, "polling", |facts| {
             facts.has_cgroup_v2 = false;
         }),
         ("python", Health::Lacking, "3.8", |facts| {

@@ -27,7 +27,7 @@ pub async fn run(global: &Global, printer: &Printer, args: Agent) -> Outcome {
         init_metrics()?;
     }
     printer.note(&format!(
-        "the agent of {} works for {url}\n  data  {}",
+        "starting the agent of {} with coordinator {url}\n  data  {}",
         config.node,
         data.display()
     ));
@@ -36,8 +36,8 @@ pub async fn run(global: &Global, printer: &Printer, args: Agent) -> Outcome {
         .map_err(|error| Failure::error(error.to_string()))?;
     reload.exec_if_requested()?;
     printer.note(
-        "stopped; its runs go on until the node's lease ends: the next `platform agent` adopts them \
-         if it is there before",
+        "stopped; runs continue until the node's lease expires. Restart `platform agent` before then to \
+         adopt them",
     );
     Ok(exit::DONE)
 }
@@ -77,16 +77,18 @@ async fn resolve_credentials(
 
 /// The failure when neither flags nor a membership say where the coordinators are.
 pub fn missing_connection_error() -> Failure {
-    Failure::usage("an agent needs --url and --join, or on the coordinator's own machine --token")
-        .hint("platform cluster token --role agent --node NAME")
+    Failure::usage(
+        "an agent needs --url and --join, or --url and --token on the coordinator's machine",
+    )
+    .hint("platform cluster token --role agent --node NAME")
 }
 
 /// Joins a cluster through the first of these coordinators that answers. The agent's folder then holds the node's
 /// certificate.
 pub async fn join(urls: &str, token: &str, data: &Path) -> Result<(), Failure> {
     let token = token.parse().map_err(|()| {
-        Failure::usage("this is no join token, or a part of one")
-            .allowed("plj_…, as `platform cluster token --role agent` prints it")
+        Failure::usage("invalid or truncated join token")
+            .allowed("a plj_… token from `platform cluster token --role agent`")
     })?;
     let mut last_error = missing_connection_error();
     for url in urls.split(',').map(str::trim) {

@@ -19,8 +19,8 @@ use std::path::Path;
 const DEFAULT_PORT: u16 = 7477;
 
 const LOCAL_DATABASE_WARNING: &str = "\
-warning: this coordinator keeps experiments and books in a database of its own, and after a failover the next
-leader lacks them
+warning: this coordinator stores experiments and accounting data in a local database, and after a failover the next
+leader will not have them
   hint: start every coordinator with the same --database: see \"Three coordinators\" in docs/install.md";
 
 /// Starts a coordinator and stays until asked to stop.
@@ -40,8 +40,8 @@ pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outco
         Some(Bootstrap::Join { at, address }) => {
             let token = global.token.as_deref().unwrap_or_default();
             let token = token.parse().map_err(|()| {
-                Failure::usage("--token is no join token, or a part of one")
-                    .allowed("plj_…, as `platform cluster token --role coordinator` prints it")
+                Failure::usage("invalid or truncated join token in --token")
+                    .allowed("a plj_… token from `platform cluster token --role coordinator`")
             })?;
             let joined = Member::join(&data, &at, &token, &address).await;
             Some(joined.map_err(membership_error)?)
@@ -55,9 +55,9 @@ pub async fn run(global: &Global, printer: &Printer, args: Coordinator) -> Outco
         check_loopback("--listen", listen)?;
         if certificate.is_some() {
             return Err(Failure::usage(
-                "--certificate is for coordinators of a cluster: one alone answers this machine only, without TLS",
+                "--certificate requires a cluster: a standalone coordinator listens only on loopback, without TLS",
             )
-            .hint("begin a cluster with: platform coordinator init --address HOST:PORT --certificate FILE --key FILE"));
+            .hint("create a cluster with: platform coordinator init --address HOST:PORT --certificate FILE --key FILE"));
         }
     }
     let shutdown = stop_on_signal()?;
@@ -129,7 +129,7 @@ async fn wait_for_shutdown(
     let live = coordinator.live_runs();
     coordinator.wait().await.map_err(coordinator_error)?;
     printer.note(&format!(
-        "stopped; {live} runs go on with their agents until the leases end"
+        "stopped; {live} runs continue until their agents' leases expire"
     ));
     Ok(exit::DONE)
 }
@@ -172,10 +172,11 @@ fn membership_error(error: MemberError) -> Failure {
         MemberError::Exists { .. } => Failure::error(error.to_string())
             .hint("start it with: platform coordinator --data DIR"),
         MemberError::Standalone { .. } => Failure::error(error.to_string()).hint(
-            "name another folder with --data, or take its state along: platform cluster snapshot save, then restore",
+            "choose another folder with --data, or migrate the state: platform cluster snapshot save, then \
+             restore",
         ),
         MemberError::LogMissing { id, .. } => Failure::error(error.to_string()).hint(format!(
-            "platform cluster remove {id}, then join as a new one with an empty folder"
+            "platform cluster remove {id}, then join as a new member with an empty folder"
         )),
         error => Failure::error(error.to_string()),
     }

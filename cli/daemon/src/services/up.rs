@@ -32,7 +32,7 @@ Examples:
   # with this machine's NVIDIA devices, if any
   platform up
 
-  # eight simulated A100 where there is none
+  # simulate eight A100 GPUs
   platform up --devices 8xA100-80G
 
   # mixed models
@@ -40,7 +40,7 @@ Examples:
 
   platform up --data /srv/platform --listen 127.0.0.1:7478
 
-Ctrl-C stops the platform, not the runs: they go on and are adopted at the next `platform up`.";
+Ctrl-C stops the platform, not the runs: they continue and are adopted at the next `platform up`.";
 
 /// `platform up`.
 #[derive(Debug, Args)]
@@ -103,7 +103,7 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
         &coordinator.gateway_token,
     ) else {
         return Err(Failure::error(format!(
-            "{} holds a coordinator of a cluster",
+            "{} belongs to a coordinator that is part of a cluster",
             data.join("coordinator").display()
         ))
         .hint("start it with: platform coordinator --data DIR"));
@@ -162,10 +162,10 @@ pub async fn run(printer: &Printer, args: Up) -> Outcome {
         return Err(failure);
     }
     printer.note(&match live {
-        0 => "stopped; no run was alive".to_owned(),
-        1 => "stopped; 1 run goes on and is adopted at the next `platform up`".to_owned(),
+        0 => "stopped; no runs were active".to_owned(),
+        1 => "stopped; 1 run continues and is adopted at the next `platform up`".to_owned(),
         live => {
-            format!("stopped; {live} runs go on and are adopted at the next `platform up`")
+            format!("stopped; {live} runs continue and are adopted at the next `platform up`")
         }
     });
     Ok(exit::DONE)
@@ -203,7 +203,7 @@ fn admin_client(home: &Path, url: &str, token: &str) -> Result<(Client, PathBuf)
 
 fn agent_failure(ended: Result<Result<(), agent::AgentError>, tokio::task::JoinError>) -> Failure {
     match ended {
-        Ok(Ok(())) => Failure::error("the agent stopped by itself"),
+        Ok(Ok(())) => Failure::error("the agent stopped unexpectedly"),
         Ok(Err(error)) => Failure::error(format!("the agent stopped: {error}")),
         Err(error) => Failure::error(format!("the agent stopped: {error}")),
     }
@@ -273,10 +273,10 @@ fn ready_text(
     ]);
     let head: String = head.lines().map(|line| format!("  {line}\n")).collect();
     format!(
-        "{} at {url}\n{head}next\n  platform start          a first model behind a URL, step by step\n  \
-         platform run train.py   run a script of this folder, or of any other\n  \
-         platform ps             what runs and what waits\n\
-         Ctrl-C stops the platform; runs go on and are adopted at the next `platform up`\n",
+        "{} at {url}\n{head}next\n  platform start          deploy your first model, step by step\n  \
+         platform run train.py   run a script\n  \
+         platform ps             list running and queued runs\n\
+         Ctrl-C stops the platform; runs continue and are adopted at the next `platform up`\n",
         paint.bold("the platform is up")
     )
 }

@@ -136,10 +136,10 @@ impl FileInfo {
     /// Its path, and what it holds where that is known.
     pub fn describe(&self) -> String {
         let kind = match &self.content {
-            Content::Safetensors => "weights alone",
+            Content::Safetensors => "weights only",
             Content::Gguf => "weights for llama.cpp",
             Content::Python(_) => "code",
-            Content::Compressed(_) => "packed",
+            Content::Compressed(_) => "compressed",
             Content::Pickle { .. } => "a pickle",
             _ if self.size_bytes == 0 => "empty",
             _ => return format!("{:?}", self.path),

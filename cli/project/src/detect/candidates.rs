@@ -98,7 +98,7 @@ fn file_candidates(file: &FileInfo, files: &[FileInfo]) -> Vec<Candidate> {
             let plan = transformers_plan(file, config, files);
             let has_tokenizer = has_tokenizer(parent_folder(path), files);
             let score = if has_tokenizer { 100 } else { 95 };
-            let description = "the configuration of a model for transformers";
+            let description = "a Transformers model configuration";
             single_candidate(Framework::Transformers, score, description, plan)
         }
         Content::TorchScript => {
@@ -132,17 +132,22 @@ fn file_candidates(file: &FileInfo, files: &[FileInfo]) -> Vec<Candidate> {
         Content::Keras => {
             let plan = require_extension(path, &[".keras"])
                 .and_then(|()| single_file_plan("keras", &["tensorflow"]));
-            single_candidate(Framework::Tensorflow, 84, "a model of Keras", plan)
+            single_candidate(Framework::Tensorflow, 84, "a Keras model", plan)
         }
         Content::Hdf5 { has_model: true } => {
             let plan = require_extension(path, &[".h5", ".hdf5"])
                 .and_then(|()| single_file_plan("keras", &["tensorflow"]));
-            single_candidate(Framework::Tensorflow, 70, "a model of Keras in HDF5", plan)
+            single_candidate(
+                Framework::Tensorflow,
+                70,
+                "a Keras model in HDF5 format",
+                plan,
+            )
         }
         Content::Hdf5 { has_model: false } => {
             let plan = Err(LoadProblem {
-                reason: "no model is described in it".to_owned(),
-                hint: "save the model itself, and not its weights: model.save(\"model.keras\")"
+                reason: "it contains no model configuration".to_owned(),
+                hint: "save the full model, not only its weights: model.save(\"model.keras\")"
                     .to_owned(),
             });
             single_candidate(Framework::Tensorflow, 70, "HDF5", plan)
@@ -155,18 +160,18 @@ fn file_candidates(file: &FileInfo, files: &[FileInfo]) -> Vec<Candidate> {
         ),
         Content::Xgboost { is_json, class } => {
             let plan = xgboost_plan(file, *is_json, *class);
-            single_candidate(Framework::Xgboost, 78, "a model of XGBoost", plan)
+            single_candidate(Framework::Xgboost, 78, "an XGBoost model", plan)
         }
         Content::Lightgbm => single_candidate(
             Framework::Lightgbm,
             77,
-            "a model of LightGBM",
+            "a LightGBM model",
             single_file_plan("text", &["lightgbm"]),
         ),
         Content::Skops => single_candidate(
             Framework::Sklearn,
             76,
-            "a model of scikit-learn, saved by skops",
+            "a scikit-learn model saved by skops",
             single_file_plan("skops", &["scikit-learn", "skops"]),
         ),
         Content::Pickle {
@@ -197,7 +202,7 @@ fn xgboost_plan(
 
 /// Which framework wrote a packed file cannot be seen: it may be either, and --framework says which.
 fn compressed_candidates(file: &FileInfo, codec: &str) -> Vec<Candidate> {
-    let description = format!("packed by {codec}, and was not looked into");
+    let description = format!("compressed with {codec} and was not inspected");
     let frameworks = [
         (Framework::Sklearn, &["joblib", "scikit-learn"][..]),
         (Framework::Pickle, &["joblib"]),
@@ -224,7 +229,7 @@ fn require_extension(path: &str, extensions: &[&str]) -> Result<(), LoadProblem>
     }
     Err(LoadProblem {
         reason: format!(
-            "it is only read from a file that ends in {}",
+            "it can only be loaded from a file that ends in {}",
             extensions.join(" or ")
         ),
         hint: "rename it".to_owned(),
@@ -274,7 +279,7 @@ fn transformers_plan(
     };
     if !file_names_in(model_folder, files).any(is_weights) {
         return Err(LoadProblem {
-            reason: "there are no weights for PyTorch beside it".to_owned(),
+            reason: "there are no PyTorch weights in the same folder".to_owned(),
             hint: "save the model with model.save_pretrained(DIR), and its tokenizer too"
                 .to_owned(),
         });
@@ -339,7 +344,7 @@ fn torch_plan(
 ) -> Result<LoadPlan, LoadProblem> {
     if !is_module(pickled) {
         return Err(LoadProblem {
-            reason: "it holds weights without the model that they are of".to_owned(),
+            reason: "it contains only weights, without the model definition".to_owned(),
             hint: "save the model itself: torch.jit.script(model).save(\"model.pt\"), or \
                    torch.save(model, \"model.pt\")"
                 .to_owned(),
@@ -378,7 +383,7 @@ fn pickle_candidates(
     let description = match (pickled.container, class) {
         (Some(plain), _) => format!("a pickle of {plain}"),
         (None, Some(class)) => format!("a pickle of {}", class.qualified_name()),
-        (None, None) if is_by_value => "a pickle with its own class".to_owned(),
+        (None, None) if is_by_value => "a pickle with an embedded class".to_owned(),
         (None, None) => "a pickle of plain values".to_owned(),
     };
     let predicts = class.is_none_or(|class| {
@@ -393,12 +398,12 @@ fn pickle_candidates(
     };
     let plan = if pickled.container.is_some() || (class.is_none() && !is_by_value) {
         Err(LoadProblem {
-            reason: "that has no method predict".to_owned(),
-            hint: "save the model itself, and not what it is kept in".to_owned(),
+            reason: "it has no predict method".to_owned(),
+            hint: "save the model object itself, not a container that holds it".to_owned(),
         })
     } else if class.is_some_and(|class| class.package() == "torch") {
         Err(LoadProblem {
-            reason: "PyTorch reads its modules from its own files".to_owned(),
+            reason: "PyTorch modules must be saved in PyTorch's format".to_owned(),
             hint: "save it with torch.save(model, \"model.pt\")".to_owned(),
         })
     } else {
@@ -449,10 +454,10 @@ fn with_imports(
             let Some(script) = find_script_defining(&name.name, files) else {
                 return Err(LoadProblem {
                     reason: format!(
-                        "its class {:?} was defined in the script that saved it, which is not here",
+                        "its class {:?} was defined in the script that saved it, which is not in the folder",
                         name.name
                     ),
-                    hint: "put that script beside it: its classes are taken from it, and nothing is trained"
+                    hint: "copy that script into the model folder; its classes are loaded without running the training"
                         .to_owned(),
                 });
             };

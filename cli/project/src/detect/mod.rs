@@ -41,7 +41,7 @@ pub fn choose(
     };
     if let Err(problem) = &best.plan {
         return Err(
-            Failure::usage(format!("{}, and {}", best.reason, problem.reason))
+            Failure::usage(format!("{}, but {}", best.reason, problem.reason))
                 .hint(problem.hint.clone()),
         );
     }
@@ -68,9 +68,9 @@ fn ambiguous_error(tied: &[Candidate]) -> Failure {
         let names: Vec<&str> = frameworks.into_iter().map(Framework::name).collect();
         return failure
             .allowed(format!("--framework {}", names.join(", or --framework ")))
-            .hint("say which it is");
+            .hint("select one with --framework");
     }
-    failure.hint("name the file instead of the folder, or call it model")
+    failure.hint("pass the file instead of the folder, or rename it to model.EXTENSION")
 }
 
 fn no_model_error(files: &[FileInfo], requested: Option<Framework>) -> Failure {
@@ -79,15 +79,15 @@ fn no_model_error(files: &[FileInfo], requested: Option<Framework>) -> Failure {
         format!("no {} model", requested.name())
     });
     let found = match found.as_slice() {
-        [] => "there is no file".to_owned(),
+        [] => "the folder has no files".to_owned(),
         found => format!("found {}", truncated_list(found)),
     };
     Failure::usage(format!("{subject} was recognised: {found}"))
-        .allowed(format!("saved models of {}", Framework::names()))
+        .allowed(format!("models saved by {}", Framework::names()))
         .hint(
-            "a class of your own is registered from Python: mark it with @platform.model, give it a method \
-             predict, and call run.register_model(model, \"NAME\"). For another framework ask whoever runs \
-             this platform",
+            "register a custom class from Python: mark it with @platform.model, add a predict method, and \
+             call run.register_model(model, \"NAME\"). For other frameworks, contact your platform \
+             administrator",
         )
 }
 

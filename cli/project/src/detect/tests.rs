@@ -51,14 +51,14 @@ fn file_info(path: &str, bytes: &[u8]) -> FileInfo {
     FileInfo {
         path: path.to_owned(),
         size_bytes: bytes.len() as u64,
-        content: recognise(&mut Cursor::new(bytes), path).expect("memory can be read"),
+        content: recognise(&mut Cursor::new(bytes), path).expect("in-memory read should succeed"),
     }
 }
 
 /// Framework, format and class of a folder.
 fn detect(files: &[FileInfo]) -> Result<(Framework, &'static str, Option<String>), Failure> {
     let (chosen, _) = choose(files, None)?;
-    let plan = chosen.plan.expect("what is chosen can be loaded");
+    let plan = chosen.plan.expect("chosen model should be loadable");
     Ok((chosen.framework, plan.format, plan.class))
 }
 
@@ -190,8 +190,8 @@ fn includes_script_that_defines_pickled_class() {
         b"import x\nclass Other: pass\nclass Doubles(Base):\n    pass\n",
     );
     let files = [fixture("own-by-name.pkl"), script];
-    let (chosen, _) = choose(&files, None).expect("it is there");
-    let plan = chosen.plan.expect("it can be loaded");
+    let (chosen, _) = choose(&files, None).expect("model should be detected");
+    let plan = chosen.plan.expect("model should be loadable");
     let source = ("__main__".to_owned(), "train.py".to_owned());
     assert_eq!((plan.format, plan.sources), ("pickle", vec![source]));
 }
@@ -212,14 +212,15 @@ fn transformers_model_outranks_other_files() {
         fixture("keras.h5"),
     ];
     let class = Some("transformers.BertForSequenceClassification".to_owned());
-    let found = detect(&files).expect("it is one");
+    let found = detect(&files).expect("model should be detected");
     assert_eq!(found, (Framework::Transformers, "save_pretrained", class));
     // Without weights that it can be loaded from, what can be loaded is taken.
     let (chosen, others) =
-        choose(&[&files[..2], &files[3..]].concat(), None).expect("there is one");
+        choose(&[&files[..2], &files[3..]].concat(), None).expect("fallback should be detected");
     assert_eq!(chosen.framework, Framework::Onnx);
     assert_eq!(others.len(), 1, "{others:?}");
-    let (requested, _) = choose(&files, Some(Framework::Tensorflow)).expect("it is there too");
+    let (requested, _) =
+        choose(&files, Some(Framework::Tensorflow)).expect("Keras model should be detected");
     assert_eq!(requested.path(), "keras.h5");
     let nested: Vec<FileInfo> = files[..3]
         .iter()
@@ -228,7 +229,7 @@ fn transformers_model_outranks_other_files() {
             ..file.clone()
         })
         .collect();
-    let (chosen, _) = choose(&nested, None).expect("it is one in a folder too");
+    let (chosen, _) = choose(&nested, None).expect("nested model should be detected");
     assert_eq!(chosen.path(), "best");
 }
 
@@ -244,8 +245,9 @@ fn infers_pipeline_task_from_sibling_files() {
             file_info("config.json", config.as_bytes()),
             file_info(sibling, b"{}"),
         ];
-        let (chosen, _) = choose(&[&files[..], &[weights]].concat(), None).expect("it is one");
-        chosen.plan.expect("it can be loaded")
+        let (chosen, _) =
+            choose(&[&files[..], &[weights]].concat(), None).expect("model should be detected");
+        chosen.plan.expect("model should be loadable")
     };
     let embedding = plan_for("BertModel", "modules.json");
     let class = "sentence_transformers.SentenceTransformer";
@@ -272,17 +274,20 @@ fn prefers_file_named_model_and_rejects_other_ties() {
         ..fixture("sklearn.joblib")
     };
     let scaler = fixture("scaler.joblib");
-    let (chosen, _) = choose(&[named("a.joblib"), scaler.clone()], None).expect("a scaler is none");
-    assert_eq!(chosen.path(), "a.joblib");
     let (chosen, _) =
-        choose(&[named("a.joblib"), named("fold/model.joblib")], None).expect("a name");
+        choose(&[named("a.joblib"), scaler.clone()], None).expect("scaler should rank lower");
+    assert_eq!(chosen.path(), "a.joblib");
+    let (chosen, _) = choose(&[named("a.joblib"), named("fold/model.joblib")], None)
+        .expect("name should break the tie");
     assert_eq!(chosen.path(), "fold/model.joblib");
-    let error = choose(&[named("a.joblib"), named("b.joblib")], None).expect_err("two");
+    let error =
+        choose(&[named("a.joblib"), named("b.joblib")], None).expect_err("tie should be rejected");
     assert!(
         error.to_string().contains("\"a.joblib\"") && error.to_string().contains("\"b.joblib\"")
     );
     let compressed = fixture("sklearn-xz.joblib");
-    let (selected, _) = choose(&[compressed], Some(Framework::Sklearn)).expect("it was said");
+    let (selected, _) =
+        choose(&[compressed], Some(Framework::Sklearn)).expect("framework should break the tie");
     assert_eq!(selected.framework, Framework::Sklearn);
 }
 
@@ -295,23 +300,23 @@ fn an_unknown_folder_is_told_what_was_found_and_what_to_do() {
         file_info("model.safetensors", b"\x02\0\0\0\0\0\0\0{\"a\":1}"),
         file_info("train.py", b"class Net: pass"),
     ];
-    let error = choose(&files, None).expect_err("nothing is known");
+    let error = choose(&files, None).expect_err("no model should be detected");
     assert!(!error.to_string().contains('\u{1b}'));
     insta::assert_snapshot!(error);
 }
 
 #[test]
 fn huge_sparse_file_is_not_read_fully() {
-    let mut file = tempfile::tempfile().expect("a file");
-    file.set_len(10 << 30).expect("a sparse file");
+    let mut file = tempfile::tempfile().expect("create temporary file");
+    file.set_len(10 << 30).expect("extend sparse file");
     assert_eq!(
-        recognise(&mut file, "model.pt").expect("it is read"),
+        recognise(&mut file, "model.pt").expect("read file"),
         Content::Other
     );
     // The same behind the beginning of a zip.
-    file.write_all(b"PK\x03\x04").expect("it is written");
+    file.write_all(b"PK\x03\x04").expect("write signature");
     assert_eq!(
-        recognise(&mut file, "model.pt").expect("it is read"),
+        recognise(&mut file, "model.pt").expect("read file"),
         Content::Other
     );
 }
@@ -348,19 +353,20 @@ fn zip_bomb_is_not_decompressed() {
     // Four gigabytes packed into nothing; an entry beyond the end; one that is its own archive.
     for (size, offset, method) in [(u32::MAX, 0, 8), (u32::MAX - 1, 0, 0), (5, u32::MAX - 1, 0)] {
         let bomb = file_info("model.pt", &zip(&torch, size, offset, method));
-        choose(&[bomb], None).expect_err("it holds no model");
+        choose(&[bomb], None).expect_err("zip should be rejected");
     }
     let many: Vec<String> = (0..50_000)
         .map(|number| format!("{number}/data.pkl"))
         .collect();
     let names: Vec<&str> = many.iter().map(String::as_str).collect();
-    choose(&[file_info("model.pt", &zip(&names, 9, 0, 0))], None).expect_err("it holds no model");
+    choose(&[file_info("model.pt", &zip(&names, 9, 0, 0))], None)
+        .expect_err("zip should be rejected");
 }
 
 #[test]
 fn pickle_scan_is_bounded_in_time_and_memory() {
     let texts = EndlessReader(b"\x8c\x03abc\x94".iter().cycle());
-    let found = pickle::scan(&mut BufReader::new(texts)).expect("memory can be read");
+    let found = pickle::scan(&mut BufReader::new(texts)).expect("in-memory read should succeed");
     assert!(found.imports.is_empty());
     for opcodes in [
         &b"N0"[..],
@@ -379,10 +385,10 @@ fn pickle_scan_is_bounded_in_time_and_memory() {
     // A name for each of many classes.
     let mut bytes = b"\x80\x02".to_vec();
     for number in 0..1_000 {
-        write!(bytes, "cmodule{number}\nClass\n").expect("memory");
+        write!(bytes, "cmodule{number}\nClass\n").expect("write to buffer");
     }
     let Content::Pickle { pickled, .. } = file_info("model.pkl", &bytes).content else {
-        panic!("it names classes");
+        panic!("expected a pickle");
     };
     assert_eq!(pickled.imports.len(), 100);
 }
@@ -410,17 +416,19 @@ fn decompression_stops_at_size_limit() {
     // A text of two gigabytes, as its opcode says, of which the zeros begin.
     compressed
         .write_all(b"\x80\x04X\x00\x00\x00\x7f")
-        .expect("memory");
+        .expect("write to buffer");
     for _ in 0..256 {
-        compressed.write_all(&[0; 1 << 20]).expect("memory");
+        compressed
+            .write_all(&[0; 1 << 20])
+            .expect("write to buffer");
     }
-    let bytes = compressed.finish().expect("memory");
+    let bytes = compressed.finish().expect("finish compression");
     assert!(bytes.len() < 4 << 20, "{}", bytes.len());
     let mut file = CountingReader {
         source: Cursor::new(&bytes),
         read_bytes: 0,
     };
-    let content = recognise(&mut file, "model.joblib").expect("memory can be read");
+    let content = recognise(&mut file, "model.joblib").expect("in-memory read should succeed");
     assert_eq!(content, Content::Other);
     assert!(file.read_bytes < bytes.len() / 2, "{}", file.read_bytes);
 }
@@ -442,11 +450,11 @@ fn partial_magic_number_is_not_recognised() {
             "{bytes:?}"
         );
     }
-    let mut file =
-        File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml")).expect("a file");
-    file.seek(SeekFrom::End(0)).expect("its end");
+    let mut file = File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml"))
+        .expect("open Cargo.toml");
+    file.seek(SeekFrom::End(0)).expect("seek to end");
     assert_eq!(
-        recognise(&mut file, "Cargo.toml").expect("it is read"),
+        recognise(&mut file, "Cargo.toml").expect("read file"),
         Content::Other
     );
 }

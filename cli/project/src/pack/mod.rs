@@ -127,7 +127,7 @@ pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
     if !root.is_dir() {
         return Err(
             Failure::usage(format!("{} is not a folder", folder.display()))
-                .hint("-C DIR names the folder to run in"),
+                .hint("pass the project folder with -C DIR"),
         );
     }
     let mut listing = Listing {
@@ -146,8 +146,8 @@ pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
             .to_path_buf();
         if path.to_str().is_none() {
             return Err(
-                Failure::error(format!("the name {} is not UTF-8", path.display()))
-                    .hint("rename it, or name its folder in .platformignore"),
+                Failure::error(format!("file name {} is not UTF-8", path.display()))
+                    .hint("rename it, or add its folder to .platformignore"),
             );
         }
         let metadata =
@@ -181,24 +181,27 @@ pub fn list(folder: &Path, limit_bytes: u64) -> Result<Listing, Failure> {
         };
         listing.entries.insert(path, entry);
         if listing.entries.len() > MAX_ENTRIES {
-            return Err(Failure::error(format!("the folder {} holds more than {MAX_ENTRIES} entries", root.display()))
-                .allowed(format!("{MAX_ENTRIES} entries"))
-                .hint("run in the folder of the code (-C DIR), or name what is not code in .platformignore"));
+            return Err(Failure::error(format!(
+                "the folder {} contains more than {MAX_ENTRIES} entries",
+                root.display()
+            ))
+            .allowed(format!("{MAX_ENTRIES} entries"))
+            .hint("run in the code folder (-C DIR), or add data folders to .platformignore"));
         }
     }
     if !external_links.is_empty() {
         return Err(Failure::error(format!(
-            "links that leave the folder cannot be packed: {}",
+            "cannot pack symlinks that point outside the folder: {}",
             truncated_list(&external_links)
         ))
-        .hint("copy what they point to into the folder, or name them in .platformignore"));
+        .hint("copy their targets into the folder, or add them to .platformignore"));
     }
     if !special.is_empty() {
         return Err(Failure::error(format!(
-            "only files, folders and links can be packed, not: {}",
+            "cannot pack special files: {}",
             truncated_list(&special)
         ))
-        .hint("name them in .platformignore"));
+        .hint("add them to .platformignore"));
     }
     check_size(&listing, limit_bytes)?;
     listing.warnings.extend(walker.warning());
@@ -273,13 +276,13 @@ fn check_size(listing: &Listing, limit_bytes: u64) -> Result<(), Failure> {
         .map(|(path, _)| path.display().to_string())
         .unwrap_or_default();
     Err(Failure::error(format!(
-        "the folder holds {}, most of it in {}",
+        "the folder is too large to upload ({}); largest entries: {}",
         bytes(listing.folder_bytes),
         shown.join(", ")
     ))
     .allowed(format!("{} before compression", bytes(limit_bytes)))
     .hint(format!(
-        "leave data out: echo '{ignored}' >> .platformignore; or raise the limit with --max-upload"
+        "exclude data: echo '{ignored}' >> .platformignore; or raise the limit with --max-upload"
     )))
 }
 
@@ -288,10 +291,10 @@ pub fn pack(listing: &Listing) -> Result<Package, Failure> {
     let mut archive = unlinked_temp_file()?;
     let write_error = |error: std::io::Error| {
         Failure::error(format!(
-            "cannot write the packed folder to {}: {error}",
+            "failed to write the archive to {}: {error}",
             std::env::temp_dir().display()
         ))
-        .hint("free some room there, or point TMPDIR elsewhere")
+        .hint("free disk space there, or set TMPDIR to another folder")
     };
     let hashed = HashingWriter {
         file: archive.try_clone().map_err(write_error)?,
@@ -321,8 +324,9 @@ fn append(
     path: &Path,
     entry: &Entry,
 ) -> Result<(), Failure> {
-    let pack_error =
-        |error: std::io::Error| Failure::error(format!("cannot pack {}: {error}", path.display()));
+    let pack_error = |error: std::io::Error| {
+        Failure::error(format!("failed to pack {}: {error}", path.display()))
+    };
     // Everything but the path, the bytes and whether it may be executed is the same on every machine.
     let mut header = tar::Header::new_gnu();
     header.set_mtime(0);
@@ -381,7 +385,7 @@ impl Read for ExactReader {
         self.remaining -= read as u64;
         if read == 0 && self.remaining > 0 && !buffer.is_empty() {
             return Err(std::io::Error::other(
-                "it was cut while it was read; try again when nothing writes there",
+                "the file was truncated while being read; retry when nothing is writing to it",
             ));
         }
         Ok(read)
@@ -409,7 +413,7 @@ impl Write for HashingWriter {
 
 fn unlinked_temp_file() -> Result<File, Failure> {
     let suffix = getrandom::u64()
-        .map_err(|error| Failure::error(format!("no randomness from the system: {error}")))?;
+        .map_err(|error| Failure::error(format!("failed to get random bytes: {error}")))?;
     let path = std::env::temp_dir().join(format!("platform-{suffix:016x}"));
     let file = File::options()
         .read(true)
@@ -563,9 +567,9 @@ mod tests {
             ("weights.pt", &"w".repeat(2000)),
         ]);
         insta::assert_snapshot!(list(folder.path(), 4096).unwrap_err(), @r"
-        the folder holds 7.8 KiB, most of it in data/ (5.8 KiB), weights.pt (1.9 KiB), train.py (1 B)
+        the folder is too large to upload (7.8 KiB); largest entries: data/ (5.8 KiB), weights.pt (1.9 KiB), train.py (1 B)
           allowed: 4.0 KiB before compression
-          hint: leave data out: echo 'data/' >> .platformignore; or raise the limit with --max-upload
+          hint: exclude data: echo 'data/' >> .platformignore; or raise the limit with --max-upload
         ");
     }
 

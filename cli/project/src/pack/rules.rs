@@ -77,7 +77,7 @@ impl PackWalker {
     pub fn warning(&self) -> Option<String> {
         let reason = self.git_error.as_ref()?;
         Some(format!(
-            "files that git tracks although .gitignore names them are not uploaded, because git does not list them: {reason}"
+            "tracked files that match .gitignore are not uploaded because git failed to list them: {reason}"
         ))
     }
 
@@ -137,7 +137,7 @@ impl Folder {
         }
         Ok(Self {
             path: path.to_owned(),
-            rules: parent.expect("there is one folder at least"),
+            rules: parent.expect("the loop runs at least once"),
             repository: repository.map(|_| Repository::new(path)),
             is_ignored: false,
         })
@@ -254,7 +254,7 @@ fn read(folder: &Path, path: &Path) -> Result<Gitignore, Failure> {
     }
     let invalid_rules = |reason: String| {
         Failure::usage(format!(
-            "{}: {reason}, so it is not known which files stay here",
+            "{}: {reason}; cannot determine which files to exclude",
             path.display()
         ))
     };

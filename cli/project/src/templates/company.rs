@@ -57,7 +57,7 @@ fn deduct_size(remaining_bytes: u64, bytes: u64) -> Result<u64, Failure> {
 
 /// A link could lead to any file of whoever makes a project.
 fn not_a_regular_file(path: &Path) -> Failure {
-    Failure::error(format!("{} is a link or no file", path.display()))
+    Failure::error(format!("{} is not a regular file", path.display()))
         .allowed("files and folders in templates")
 }
 
@@ -106,13 +106,14 @@ fn git(command: &mut Command) -> Result<(), Failure> {
     command.env("GIT_TERMINAL_PROMPT", "0");
     let output = command
         .output()
-        .map_err(|error| Failure::error(format!("git does not start: {error}")))?;
+        .map_err(|error| Failure::error(format!("failed to start git: {error}")))?;
     if output.status.success() {
         return Ok(());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let last = stderr.trim().lines().last().unwrap_or("git failed");
-    Err(Failure::error(last.to_owned()).hint("git must be able to read the repository from here"))
+    Err(Failure::error(last.to_owned())
+        .hint("check that git can read the repository from this machine"))
 }
 
 fn unpack(tarball: &Path) -> Result<Vec<File>, Failure> {

@@ -116,9 +116,9 @@ pub fn find_by_name(mut all: Vec<Template>, name: &str) -> Result<Template, Fail
         Some(at) => Ok(all.swap_remove(at)),
         None => {
             let names: Vec<&str> = all.iter().map(|template| &*template.name).collect();
-            Err(Failure::not_found(format!("there is no template `{name}`"))
+            Err(Failure::not_found(format!("template `{name}` not found"))
                 .allowed(names.join(", "))
-                .hint("platform new says what each is for"))
+                .hint("list the templates with: platform templates list"))
         }
     }
 }
@@ -161,9 +161,7 @@ impl Template {
         };
         let files: Vec<File> = files.into_iter().filter_map(in_project).collect();
         if files.is_empty() {
-            return Err(invalid(
-                "there are no files in its folder project/".to_owned(),
-            ));
+            return Err(invalid("the project/ folder has no files".to_owned()));
         }
         Ok(Template {
             name,
@@ -218,7 +216,7 @@ impl Template {
                 |reason: String| Failure::error(format!("template {}: {reason}", self.name));
             if !name.ends_with(".yaml") && !name.ends_with(".json") {
                 return Err(invalid(format!(
-                    "{name} takes no variables: only YAML and JSON do"
+                    "cannot render {name}: variables are allowed only in YAML and JSON files"
                 )));
             }
             let text = String::from_utf8_lossy(content);
@@ -234,18 +232,16 @@ impl Template {
 impl Variable {
     fn read(&self, name: &str, text: &str) -> Result<Value, Failure> {
         let invalid = |allowed: &str| {
-            Failure::usage(format!("`{text}` is no value for {name}")).allowed(allowed)
+            Failure::usage(format!("invalid value `{text}` for {name}")).allowed(allowed)
         };
         match self.kind {
             VariableKind::Text | VariableKind::Path if text.trim().is_empty() => {
-                Err(invalid("a text"))
+                Err(invalid("a non-empty string"))
             }
             VariableKind::Text | VariableKind::Path => Ok(text.into()),
             VariableKind::Integer => {
                 let number = text.trim().parse::<i64>();
-                number
-                    .map(Value::from)
-                    .map_err(|_| invalid("a whole number"))
+                number.map(Value::from).map_err(|_| invalid("an integer"))
             }
         }
     }
@@ -256,12 +252,12 @@ pub fn project(folder: &Path) -> Result<ProjectMetadata, Failure> {
     let path = folder.join(METADATA_FILE);
     if !path.exists() {
         return Err(Failure::usage(
-            "no model is named, and this folder is no project of `platform new`",
+            "no model name given, and this folder was not created by `platform new`",
         )
         .hint("platform deploy NAME; see the names with: platform models list"));
     }
     serde_json::from_str(&read_text(&path)?)
-        .map_err(|error| Failure::usage(format!("{METADATA_FILE} cannot be read: {error}")))
+        .map_err(|error| Failure::usage(format!("failed to parse {METADATA_FILE}: {error}")))
 }
 
 #[cfg(test)]
@@ -303,7 +299,7 @@ mod tests {
         assert_eq!(
             files[Path::new("a.py")],
             b"{{ path }}",
-            "code is copied as it is"
+            "code must be copied unchanged"
         );
     }
 
@@ -312,8 +308,8 @@ mod tests {
         let known = template("config.yaml.jinja", "");
         for (name, value, allowed) in [
             ("label", "3", "labels, path"),
-            ("labels", "three", "a whole number"),
-            ("path", " ", "a text"),
+            ("labels", "three", "an integer"),
+            ("path", " ", "a non-empty string"),
         ] {
             let error = known.values(&inputs(name, value)).unwrap_err();
             assert_eq!(error.body.allowed.as_deref(), Some(allowed));

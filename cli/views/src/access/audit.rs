@@ -44,7 +44,7 @@ const MAX_DETAIL_CHARS: usize = 100;
 /// `platform audit list`.
 pub fn entries(page: &AuditPage, is_full: bool, paint: Paint) -> String {
     let mut text = match page.entries.is_empty() {
-        true => "nothing like that was done\n".to_owned(),
+        true => "no matching audit entries\n".to_owned(),
         false => {
             let rows = page.entries.iter().map(row).collect();
             let heading = [
@@ -74,8 +74,8 @@ pub fn entries(page: &AuditPage, is_full: bool, paint: Paint) -> String {
 /// Entries that cannot be shown yet.
 pub fn waiting(count: u64) -> String {
     match count {
-        1 => "1 more is on its way to the books".to_owned(),
-        count => format!("{count} more are on their way to the books"),
+        1 => "1 entry is not yet in the database".to_owned(),
+        count => format!("{count} entries are not yet in the database"),
     }
 }
 
@@ -184,26 +184,26 @@ pub fn verdict(verdict: &AuditVerification) -> String {
     };
     let Some(chain_break) = &verdict.first_misfit else {
         return pairs(&[
-            ("chain", "whole".to_owned()),
+            ("chain", "intact".to_owned()),
             ("entries", verdict.entries.to_string()),
             ("last hash", plain(&verdict.hash)),
-            ("besides", waiting),
+            ("pending", waiting),
         ]);
     };
     let in_parts = match verdict.in_parts {
         true => {
-            "the coordinators have no common database, and each has only what came in while it led: \
-             give them one with --database"
+            "the coordinators have no common database, so each has only the entries from its time as leader: \
+             configure one with --database"
         }
         false => "",
     };
     pairs(&[
         ("chain", "broken".to_owned()),
         ("at entry", chain_break.sequence.to_string()),
-        ("why", plain(&chain_break.why)),
+        ("reason", plain(&chain_break.why)),
         ("hint", in_parts.to_owned()),
-        ("before it", format!("{} entries fit", verdict.entries)),
-        ("besides", waiting),
+        ("verified", format!("{} entries", verdict.entries)),
+        ("pending", waiting),
     ])
 }
 
@@ -240,7 +240,7 @@ mod tests {
         };
         assert_eq!(
             entries(&none, false, Paint::default()),
-            "nothing like that was done\n"
+            "no matching audit entries\n"
         );
     }
 

@@ -24,7 +24,7 @@ pub(crate) fn policy_row(policy: Option<&SignOnPolicy>) -> String {
 /// `platform sso show`.
 pub fn sso_settings(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
     let Some(policy) = policy else {
-        return "sign-on is off; set a provider with: platform sso set\n".to_owned();
+        return "single sign-on is off; set a provider with: platform sso set\n".to_owned();
     };
     let settings = pairs(&[
         ("issuer", plain(&policy.issuer)),
@@ -40,7 +40,7 @@ pub fn sso_settings(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
         ("prompt", plain(&policy.prompt)),
         ("user claim", plain(&policy.user_claim)),
         ("groups claim", plain(&policy.groups_claim)),
-        ("token life", duration_ms(policy.token_life_ms)),
+        ("token TTL", duration_ms(policy.token_life_ms)),
     ]);
     let groups = policy.groups.iter();
     let rows = groups.map(|one| vec![plain(&one.group), one.tenant.clone(), one.role.clone()]);
@@ -51,7 +51,7 @@ pub fn sso_settings(policy: Option<&SignOnPolicy>, paint: Paint) -> String {
 /// `platform sso accounts`.
 pub fn accounts(accounts: &[AccountView], now_us: u64, paint: Paint) -> String {
     if accounts.is_empty() {
-        return "nobody has signed on yet\n".to_owned();
+        return "no SSO accounts yet\n".to_owned();
     }
     let row = |account: &AccountView| {
         let access = match (account.active, account.renewable) {

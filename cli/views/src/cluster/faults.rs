@@ -14,7 +14,7 @@ pub fn node_faults(node: &NodeView) -> String {
     let withheld = node.devices.iter().find(|device| device.withheld);
     let hint = withheld.map_or_else(String::new, |device| {
         format!(
-            "give a GPU to runs again with: platform nodes release {} {}\n",
+            "return a GPU to service with: platform nodes release {} {}\n",
             plain(&node.name),
             device.index
         )
@@ -25,15 +25,15 @@ pub fn node_faults(node: &NodeView) -> String {
 fn fault_line(fault: &FaultView) -> String {
     let prefix = match (fault.device_index, &fault.device) {
         (Some(index), _) => format!("GPU {index}: "),
-        (None, Some(device)) => format!("{}, gone: ", plain(device)),
+        (None, Some(device)) => format!("{} (missing): ", plain(device)),
         (None, None) => String::new(),
     };
     let action = match fault.response.as_str() {
-        "notify" => "shown only",
-        "avoid" => "nothing new is placed there while it lasts",
+        "notify" => "notification only",
+        "avoid" => "no new runs until it clears",
         "quarantine" => "quarantined",
         "cordon" => "the node was cordoned",
-        "released" => "given to runs again by an operator",
+        "released" => "released by an operator",
         other => other,
     };
     format!(
@@ -45,7 +45,7 @@ fn fault_line(fault: &FaultView) -> String {
 }
 
 /// The core's own answers, which no table has.
-const DEFAULT_RESPONSES: &str = "else        quarantine a GPU that needs a reset; avoid one that is silent, and a node whose launches fail; notify of \
+const DEFAULT_RESPONSES: &str = "default     quarantine a GPU that needs a reset; avoid an unresponsive GPU and a node whose launches fail; notify of \
                             container-engine, driver-hangs, ecc, memory-hidden, missing-devices, reset-pending";
 
 /// What is done about which fault, each answer with its faults.

@@ -84,10 +84,7 @@ fn note(node: &NodeView) -> String {
 fn gang_network(node: &NodeView) -> String {
     match &node.gang_address {
         Some(address) => {
-            format!(
-                "in containers, on networks of their own by {}",
-                plain(address)
-            )
+            format!("in containers, on per-gang networks via {}", plain(address))
         }
         None if node.runtimes.iter().any(|runtime| runtime == "docker") => {
             "in containers, on this node's network".to_owned()
@@ -155,7 +152,10 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
         ("pool", plain(&node.pool)),
         ("rack", node.rack.as_deref().map(plain).unwrap_or_default()),
         ("state", paint.state(&node.state)),
-        ("why", node.reason.as_deref().map(plain).unwrap_or_default()),
+        (
+            "reason",
+            node.reason.as_deref().map(plain).unwrap_or_default(),
+        ),
         (
             "CPUs",
             format!(
@@ -183,7 +183,7 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
                 .unwrap_or_default(),
         ),
         (
-            "heard",
+            "last seen",
             node.heard_ago_ms.map_or_else(
                 || "not since the coordinator started".to_owned(),
                 |ms| format!("{} ago", duration_ms(ms)),

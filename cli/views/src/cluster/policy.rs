@@ -44,7 +44,7 @@ fn caps(policy: &PolicyView) -> String {
     let totals = policy
         .gpu_memory_cap_sums_mib
         .iter()
-        .map(|(model, mib)| format!("{}  {} in sum", plain(model), memory(*mib)));
+        .map(|(model, mib)| format!("{}  {} in total", plain(model), memory(*mib)));
     let caps: Vec<String> = per_gpu.chain(totals).collect();
     lines_or_none(&caps)
 }
@@ -86,7 +86,7 @@ pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
             match policy.gpu_memory_reserve_mib {
                 None | Some(0) => "none".to_owned(),
                 Some(mib) => format!(
-                    "{} of each GPU that runs share are kept for its driver",
+                    "{} of each shared GPU, reserved for the driver",
                     memory(mib)
                 ),
             },
@@ -100,24 +100,24 @@ pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
         (
             "fair share",
             match policy.fair_share_half_life_ms {
-                0 => "by what tenants hold now".to_owned(),
+                0 => "based on current usage".to_owned(),
                 half_life_ms => format!(
-                    "by what tenants hold now and held before, which counts half after {}",
+                    "based on current and past usage, with a half-life of {}",
                     duration_ms(half_life_ms)
                 ),
             },
         ),
         (
-            "minimum run",
+            "minimum runtime",
             format!(
-                "{} before a run may be stopped for another",
+                "{} before a run can be preempted",
                 duration_ms(policy.minimum_run_ms)
             ),
         ),
         (
             "reservation",
             format!(
-                "after {} without room in its turn, devices are kept for a run",
+                "devices are reserved for a run that is next in line and blocked for {}",
                 duration_ms(policy.reservation_after_ms)
             ),
         ),
@@ -127,7 +127,7 @@ pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
         ("templates", templates(policy)),
         ("packages", package_indexes(policy)),
         (
-            "sign-on",
+            "single sign-on",
             crate::access::sso::policy_row(policy.sign_on.as_ref()),
         ),
         ("idle GPUs", idle_policy(policy)),
@@ -136,7 +136,7 @@ pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
         (
             "retry wait",
             format!(
-                "{} after a failure, doubled with each, at most {}",
+                "{} after a failure, doubling each time, at most {}",
                 duration_ms(policy.retry_wait_ms),
                 duration_ms(policy.retry_wait_longest_ms)
             ),
@@ -149,7 +149,7 @@ fn priorities(policy: &PolicyView) -> String {
     let mut classes: Vec<_> = policy.priority_classes.iter().flatten().collect();
     classes.sort_by_key(|(_, class)| std::cmp::Reverse(class.priority));
     if classes.is_empty() {
-        return "numbers alone, -100 to 100, open to all".to_owned();
+        return "no classes; any user can set -100 to 100".to_owned();
     }
     let lines: Vec<String> = classes
         .into_iter()
@@ -161,7 +161,11 @@ fn priorities(policy: &PolicyView) -> String {
                 [] => String::new(),
                 tenants => format!(", for runs of {}", plain(&tenants.join(", "))),
             };
-            let preemption = if class.preempts { "" } else { ", stops nobody" };
+            let preemption = if class.preempts {
+                ""
+            } else {
+                ", never preempts"
+            };
             format!(
                 "{}  {}{role}{tenants}{preemption}",
                 plain(name),
@@ -176,7 +180,7 @@ fn priorities(policy: &PolicyView) -> String {
 pub fn policy_tested(tested: &PolicyTested, paint: Paint) -> String {
     let checked = tested.judged;
     if tested.refused.is_empty() {
-        return format!("none of {checked} runs and releases would have been refused\n");
+        return format!("none of {checked} runs and releases would have been rejected\n");
     }
     let rows = tested.refused.iter().map(|one| {
         let cells = [&one.what, &one.user, &one.tenant, &one.message];
@@ -188,7 +192,7 @@ pub fn policy_tested(tested: &PolicyTested, paint: Paint) -> String {
         paint,
     );
     let count = tested.refused.len();
-    format!("{table}{count} of {checked} runs and releases would have been refused\n")
+    format!("{table}{count} of {checked} runs and releases would have been rejected\n")
 }
 
 fn serving_policy(policy: &PolicyView) -> String {
@@ -204,16 +208,19 @@ fn serving_policy(policy: &PolicyView) -> String {
         .collect();
     let span = |ms: u64| duration_ms(ms);
     let busy = match serving.busy_percent {
-        0 => "never more nor fewer than asked for".to_owned(),
-        percent => format!("as many as are {percent} % busy"),
+        0 => "autoscaling is off".to_owned(),
+        percent => format!("autoscaling targets {percent} % utilization"),
     };
     let sleep = match serving.staging_sleeps_after_ms {
         0 => String::new(),
-        ms => format!("; staged ones sleep after {} without a request", span(ms)),
+        ms => format!(
+            "; staged releases scale to zero after {} without a request",
+            span(ms)
+        ),
     };
     format!(
         "{} replicas, at most {}; each with {} GPU where its framework uses one, {} CPU and {}\n{busy}{sleep}\n\
-         accuracy of at least {} for production; a second person has {} to agree{images}",
+         accuracy of at least {} for production; approval requests expire after {}{images}",
         serving.replicas,
         serving.most_replicas,
         serving.gpus,
@@ -226,16 +233,16 @@ fn serving_policy(policy: &PolicyView) -> String {
 
 fn default_image(policy: &PolicyView) -> String {
     match policy.default_image.as_deref() {
-        None | Some("") => "none: runs that name none have no container".to_owned(),
-        Some(image) => format!("{}, for runs that name none", plain(image)),
+        None | Some("") => "none: runs without --image use no container".to_owned(),
+        Some(image) => format!("{}, for runs without --image", plain(image)),
     }
 }
 
 fn default_time_limit(policy: &PolicyView) -> String {
     let runs = policy.runs.as_ref();
     match runs.and_then(|runs| runs.time_limit_ms) {
-        None => "none for runs that name none".to_owned(),
-        Some(limit_ms) => format!("{}, for runs that name none", duration_ms(limit_ms)),
+        None => "none by default".to_owned(),
+        Some(limit_ms) => format!("{} by default", duration_ms(limit_ms)),
     }
 }
 
@@ -253,18 +260,18 @@ fn outputs_limit(policy: &PolicyView) -> String {
 fn templates(policy: &PolicyView) -> String {
     let runs = policy.runs.as_ref();
     match runs.and_then(|runs| runs.templates.as_deref()) {
-        None => "those of the platform".to_owned(),
-        Some(location) => format!("those of the platform, and of {}", plain(location)),
+        None => "built-in".to_owned(),
+        Some(location) => format!("built-in, and from {}", plain(location)),
     }
 }
 
 fn package_indexes(policy: &PolicyView) -> String {
     let bound = policy.package_indexes.iter().flatten();
     let lines: Vec<String> = bound
-        .map(|(packages, url)| format!("{} from {} alone", plain(packages), plain(url)))
+        .map(|(packages, url)| format!("{} only from {}", plain(packages), plain(url)))
         .collect();
     match lines.is_empty() {
-        true => "from the indexes that nodes and runs name".to_owned(),
+        true => "from the indexes configured by nodes and runs".to_owned(),
         false => lines.join("\n"),
     }
 }
@@ -272,14 +279,14 @@ fn package_indexes(policy: &PolicyView) -> String {
 fn idle_policy(policy: &PolicyView) -> String {
     let span = |ms: u64| duration_ms(ms);
     let Some(warn_ms) = policy.idle_warn_after_ms else {
-        return "are let be".to_owned();
+        return "no action".to_owned();
     };
     let stop = match policy.idle_stop_after_ms {
         Some(stop_ms) => format!("stopped after {}", span(stop_ms)),
         None => "not stopped".to_owned(),
     };
     format!(
-        "below {} % of use: a run is warned after {} and {stop}; justified for at most {}",
+        "below {} % utilization: a run is warned after {} and {stop}; exemptions last at most {}",
         policy.idle_below_percent,
         span(warn_ms),
         span(policy.longest_justification_ms)

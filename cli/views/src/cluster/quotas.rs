@@ -121,7 +121,7 @@ pub fn preempts(preempts: &[PreemptedView]) -> String {
         .iter()
         .map(|preempted| {
             format!(
-                "{} ({}) of {} would be stopped and queued again for {} of {}",
+                "{} ({}) of {} would be preempted by {} of {}",
                 plain(&preempted.run),
                 plain(&preempted.name),
                 plain(&preempted.tenant),

@@ -56,7 +56,7 @@ pub fn tenant(tenant: &TenantView, paint: Paint) -> String {
         ("created", utc_timestamp(tenant.created_us)),
         ("live runs", tenant.live_runs.to_string()),
         (
-            "under",
+            "parent",
             tenant.parent.as_deref().map(plain).unwrap_or_default(),
         ),
         ("weight", tenant.weight.to_string()),
@@ -87,7 +87,7 @@ fn exceptions(exceptions: &[ExceptionView], paint: Paint) -> String {
 /// `platform secrets list`.
 pub fn secrets(list: &SecretList, now_us: u64, paint: Paint) -> String {
     if list.secrets.is_empty() {
-        return "no secrets; keep one with `platform secrets set NAME`\n".to_owned();
+        return "no secrets; add one with `platform secrets set NAME`\n".to_owned();
     }
     let rows = list.secrets.iter().map(|secret| {
         vec![

@@ -29,7 +29,7 @@ fn reached(budget: &BudgetView, zone: &Zone) -> String {
 /// `platform budgets list`.
 pub fn budgets(budgets: &[BudgetView], zone: &Zone, paint: Paint) -> String {
     let Some(first) = budgets.first() else {
-        return "no budgets; make one with `platform budgets set`\n".to_owned();
+        return "no budgets; create one with `platform budgets set`\n".to_owned();
     };
     let rows = budgets
         .iter()
@@ -80,9 +80,9 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
     pairs(&[
         ("budget", plain(&budget.name)),
         (
-            "of",
+            "scope",
             match budget.tenant {
-                Some(_) => format!("tenant {} and all below it", scope(budget)),
+                Some(_) => format!("tenant {} and its descendants", scope(budget)),
                 None => format!("every run with the tag {}", scope(budget)),
             },
         ),
@@ -104,26 +104,26 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
             format!("{} ({})", figure(budget.spent_micro), percent(budget)),
         ),
         (
-            "rate now",
+            "current rate",
             format!("{} an hour", figure(budget.rate_micro_per_hour)),
         ),
         (
-            "at its end",
+            "forecast",
             budget.projected_micro.map(figure).unwrap_or_default(),
         ),
         ("reached on", reached(budget, zone)),
-        ("warns", format!("from {} % on", budget.warn_at_percent)),
+        ("warns", format!("at {} %", budget.warn_at_percent)),
         (
             "when spent",
             if budget.stop {
-                "no run of it starts; what runs goes on".to_owned()
+                "blocks new runs; active runs continue".to_owned()
             } else {
-                "it warns, and runs start all the same".to_owned()
+                "warns only; new runs still start".to_owned()
             },
         ),
         ("state", plain(&budget.state)),
         (
-            "holds back",
+            "blocked runs",
             if blocked == 0 {
                 String::new()
             } else {

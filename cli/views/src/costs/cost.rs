@@ -48,7 +48,9 @@ pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
             "model" => "--model NAME".to_owned(),
             _ => format!("--tag {}=VALUE", by.strip_prefix("tag:").unwrap_or(&by)),
         };
-        text.push_str(&format!("no run of this time was submitted with {flag}\n"));
+        text.push_str(&format!(
+            "no run in this period was submitted with {flag}\n"
+        ));
     }
     if !report.rates.is_empty() {
         let rates = report
@@ -82,7 +84,7 @@ pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
     });
     text.push_str(&format!("from {since} to {until}\n"));
     if report.simulated {
-        text.push_str("some of it ran on simulated devices\n");
+        text.push_str("includes runs on simulated devices\n");
     }
     text
 }

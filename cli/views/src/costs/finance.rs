@@ -199,7 +199,7 @@ pub fn price_history(history: &PriceHistory, zone: &Zone, paint: Paint) -> Strin
         ]
     });
     let discounts = table(
-        &["runs of", "discount", "from", "until"],
+        &["runs of", "applies to", "from", "until"],
         discounts.collect(),
         paint,
     );

@@ -49,7 +49,7 @@ fn triggers(triggers: &Triggers) -> Vec<String> {
 /// `platform schedule list`.
 pub fn schedules(list: &[ScheduleView], paint: Paint) -> String {
     if list.is_empty() {
-        return "no schedules; make one with: platform schedule FILE --cron '30 2 * * *'\n"
+        return "no schedules; create one with: platform schedule FILE --cron '30 2 * * *'\n"
             .to_owned();
     }
     let row = |schedule: &ScheduleView| {
@@ -102,9 +102,9 @@ pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
         Missed::All => "all run, one after the other",
     });
     let overlap = match when.overlap {
-        Overlap::Refuse => "a start is refused while a run is under way",
-        Overlap::Queue => "a start waits for the run that is under way",
-        Overlap::Replace => "a start replaces the run that is under way",
+        Overlap::Refuse => "skip the new run while one is active",
+        Overlap::Queue => "queue the new run behind the active one",
+        Overlap::Replace => "replace the active run with the new one",
     };
     let runs = match &schedule.spec.launch.pipeline {
         Some(name) => format!("pipeline {name}"),
@@ -130,7 +130,7 @@ pub fn schedule(schedule: &ScheduleView, paint: Paint) -> String {
         (
             "failures",
             format!(
-                "{} in a row; it pauses at {}",
+                "{} in a row; pauses after {}",
                 schedule.failures, when.most_failures
             ),
         ),

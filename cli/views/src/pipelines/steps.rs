@@ -72,9 +72,9 @@ fn elapsed(run: &RunView, now_us: u64) -> String {
 
 fn decision(decision: &ModelDecisionView) -> String {
     let outcome = match decision.outcome.as_str() {
-        "kept" => "kept out of service".to_owned(),
+        "kept" => "not deployed".to_owned(),
         "awaiting-approval" => "awaits approval".to_owned(),
-        stage => format!("went into {stage}"),
+        stage => format!("deployed to {stage}"),
     };
     format!("{} v{} {outcome}", decision.model, decision.version)
 }
@@ -310,7 +310,7 @@ pub fn lineage(lineage: &Lineage, paint: Paint) -> String {
         ),
     ]);
     if lineage.steps.is_empty() {
-        return text + "\nno pipeline has made it, so the platform does not know its data\n";
+        return text + "\ndata lineage is unavailable: this model was not created by a pipeline\n";
     }
     let row = |step: &StepView| {
         let folder = short_hash(step.source_sha256.as_deref().unwrap_or_default());

@@ -23,7 +23,7 @@ pub fn array_progress(array: &ArrayView) -> String {
         None,
     ]);
     let waiting = list([
-        part(array.alive, "run"),
+        part(array.alive, "running"),
         part(array.queued, "queued"),
         part(array.held, "held"),
     ]);
@@ -96,13 +96,13 @@ pub fn array(array: &ArrayView, paint: Paint) -> String {
         ("user", plain(&array.user)),
         ("tenant", plain(&array.tenant)),
         ("tags", tags(&array.spec.tags)),
-        ("follows", plain(&array.spec.after.join(", "))),
+        ("depends on", plain(&array.spec.after.join(", "))),
         (
             "devices",
             format!("{} each", requested_devices(&array.spec)),
         ),
         ("submitted", utc_timestamp(array.submitted_us)),
-        ("took", elapsed),
+        ("duration", elapsed),
         ("GPU hours", gpu_hours(array.gpu_us)),
         ("cost", money(array.cost_micro, &array.currency)),
     ])

@@ -6,7 +6,7 @@ use platform_proto::http::{DecisionList, DecisionReplay, DecisionView};
 /// Decisions in order of time; of one run, or of many.
 pub fn decisions(list: &DecisionList, run: Option<&str>, paint: Paint) -> String {
     if list.decisions.is_empty() {
-        return "nothing was decided yet, or it is older than a month\n".to_owned();
+        return "no decisions in the last month\n".to_owned();
     }
     let rows = list
         .decisions
@@ -53,7 +53,7 @@ fn reason(decision: &DecisionView, run: Option<&str>) -> String {
         };
         let name = if run == Some(claimant) { "" } else { claimant };
         parts.push(format!("{prefix} {name}").trim_end().to_owned());
-        parts.push(format!("{lost} GPU hours not saved"));
+        parts.push(format!("{lost} GPU hours lost"));
     }
     if let Some(tier) = &decision.tier {
         parts.push(tier.clone());
@@ -78,8 +78,8 @@ pub fn replay(replay: &DecisionReplay) -> String {
         )
     };
     let result = match &replay.instead {
-        None => "the same".to_owned(),
-        Some(instead) => format!("something else: {}", tables::plain(instead)),
+        None => "same result".to_owned(),
+        Some(instead) => format!("different result: {}", tables::plain(instead)),
     };
     tables::pairs(&[
         ("decision", decision.id.to_string()),
@@ -99,7 +99,7 @@ pub fn replay(replay: &DecisionReplay) -> String {
                 amounts::utc_timestamp(decision.decided_us)
             ),
         ),
-        ("again", result),
+        ("replay", result),
         ("by", versions),
     ])
 }

@@ -137,7 +137,7 @@ fn run_name(run: &RunView) -> String {
 /// `platform runs list --tracked`.
 pub fn tracked_list(list: &TrackedList, now_us: u64, paint: Paint) -> String {
     if list.runs.is_empty() {
-        return "nothing tracked yet\n".to_owned();
+        return "no tracked runs\n".to_owned();
     }
     let rows = list
         .runs
@@ -218,7 +218,7 @@ pub fn run(
             ("parent", tracked.parent.clone().unwrap_or_default()),
             ("started", utc_timestamp(tracked.started_us)),
             (
-                "took",
+                "duration",
                 tracked
                     .ended_us
                     .map(|end| duration(end.saturating_sub(tracked.started_us)))
@@ -253,7 +253,10 @@ fn run_header(run: &RunView, now_us: u64, paint: Paint) -> String {
         ("run", run.id.clone()),
         ("name", plain(&spec.name)),
         ("state", paint.state(&run.state)),
-        ("why", run.detail.as_deref().map(plain).unwrap_or_default()),
+        (
+            "reason",
+            run.detail.as_deref().map(plain).unwrap_or_default(),
+        ),
         (
             "exit code",
             run.exit_code
@@ -262,10 +265,10 @@ fn run_header(run: &RunView, now_us: u64, paint: Paint) -> String {
         ),
         ("unsent", unsent(run)),
         ("idle", idle::idle(run)),
-        ("justified", idle::justification(run)),
+        ("idle exemption", idle::justification(run)),
         ("user", plain(&run.user)),
         ("tenant", plain(&run.tenant)),
-        ("follows", plain(&run.spec.after.join(", "))),
+        ("depends on", plain(&run.spec.after.join(", "))),
         (
             "array",
             run.element.as_ref().map(element).unwrap_or_default(),
@@ -304,9 +307,9 @@ fn run_header(run: &RunView, now_us: u64, paint: Paint) -> String {
             "time limit",
             spec.time_limit_ms.map(duration_ms).unwrap_or_default(),
         ),
-        ("cut off", on_disconnect(spec)),
+        ("on disconnect", on_disconnect(spec)),
         ("submitted", utc_timestamp(run.submitted_us)),
-        ("took", run_duration(run, now_us)),
+        ("duration", run_duration(run, now_us)),
         ("GPU hours", gpu_hours(run.gpu_us)),
         ("cost", money(run.cost_micro, &run.currency)),
     ])
@@ -520,7 +523,7 @@ pub fn comparison(
     );
     add("state", run_cells(&|run| run.state.clone()));
     add("devices", run_cells(&|run| requested_devices(&run.spec)));
-    add("took", run_cells(&|run| run_duration(run, now_us)));
+    add("duration", run_cells(&|run| run_duration(run, now_us)));
     add(
         "cost",
         run_cells(&|run| money(run.cost_micro, &run.currency)),

@@ -10,7 +10,7 @@ pub fn idle(run: &RunView) -> String {
         return String::new();
     };
     let stop = match idle.stop_at_us {
-        Some(at_us) => format!(", stopped at {} if they go on", utc(at_us)),
+        Some(at_us) => format!(", will be stopped at {} if still idle", utc(at_us)),
         None => String::new(),
     };
     format!(

@@ -11,11 +11,15 @@ pub fn unsent(run: &RunView) -> String {
         names.join(", ")
     };
     let (sending, lost) = (node_names(false), node_names(true));
-    let sending = (!sending.is_empty())
-        .then(|| format!("{sending} still sends files, metrics or logs of {}", run.id));
+    let sending = (!sending.is_empty()).then(|| {
+        format!(
+            "{sending} is still uploading files, metrics or logs of {}",
+            run.id
+        )
+    });
     let lost = (!lost.is_empty()).then(|| {
         format!(
-            "{lost} is lost, with files, metrics or logs of {}: they follow when it is back",
+            "{lost} is lost, with files, metrics or logs of {}: the upload resumes when it reconnects",
             run.id
         )
     });
@@ -41,6 +45,6 @@ mod tests {
                 is_lost,
             })
             .to_vec();
-        insta::assert_snapshot!(unsent(&run), @"node-1 still sends files, metrics or logs of run-17; node-2 is lost, with files, metrics or logs of run-17: they follow when it is back");
+        insta::assert_snapshot!(unsent(&run), @"node-1 is still uploading files, metrics or logs of run-17; node-2 is lost, with files, metrics or logs of run-17: the upload resumes when it reconnects");
     }
 }

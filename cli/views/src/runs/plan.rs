@@ -89,7 +89,7 @@ fn workload_rows(plan: &SubmitResponse, upload: Option<&Upload>) -> Rows {
 fn folder(upload: &Upload) -> String {
     let files = count(upload.files as u64, "file", "files");
     let sent = match upload.stored {
-        true => "stored already".to_owned(),
+        true => "already uploaded".to_owned(),
         false => format!("{} to send", bytes(upload.packed_bytes)),
     };
     format!("{files}, {}, {sent}", bytes(upload.folder_bytes))
@@ -139,19 +139,19 @@ fn charged_to(spec: &RunSpec, none: &str) -> String {
 fn scheduling_rows(spec: &RunSpec) -> Rows {
     let priority = spec::format_priority(spec.priority, spec.priority_class.as_deref());
     let preemption = match spec.preemptible {
-        Some(false) => "never: it borrows no idle quota either",
+        Some(false) => "never; the run cannot borrow idle quota",
         _ => "",
     };
     let racks = match spec.spread && spec.nodes > 1 {
-        true => "as many as there are",
+        true => "spread over as many as possible",
         false => "",
     };
     vec![
         ("priority", plain(&priority)),
         ("preemption", preemption.to_owned()),
-        ("follows", plain(&spec.after.join(", "))),
+        ("depends on", plain(&spec.after.join(", "))),
         ("racks", racks.to_owned()),
-        ("cut off", on_disconnect(spec)),
+        ("on disconnect", on_disconnect(spec)),
     ]
 }
 
@@ -250,7 +250,7 @@ pub fn dry_run(
             .iter()
             .map(|reason| format!("{}\n", plain(reason)))
             .collect();
-        text.push_str(&paint.bold("until it starts"));
+        text.push_str(&paint.bold("start estimate"));
         text.push('\n');
         text.push_str(&indented(&(counts + &start_estimate(estimate, now_us))));
     }
@@ -289,7 +289,7 @@ pub fn summary(
     let files = tracked.map(artifact_count).filter(|files| *files > 0);
     let rows = pairs(&[
         ("name", plain(&run.spec.name)),
-        ("took", elapsed(run).unwrap_or_default()),
+        ("duration", elapsed(run).unwrap_or_default()),
         ("attempts", optional_count(attempts)),
         (
             "checkpoint",
@@ -356,7 +356,7 @@ fn elapsed(run: &RunView) -> Option<String> {
     let prepared_us = last.and_then(|last| Some(last.started_us?.saturating_sub(last.placed_us)));
     let prepared = prepared_us
         .filter(|us| *us >= MIN_REPORTED_SETUP_US)
-        .map(|us| format!(", after {} of preparing", duration(us)));
+        .map(|us| format!(", after {} of setup", duration(us)));
     Some(duration(end_us.saturating_sub(start_us)) + &prepared.unwrap_or_default())
 }
 
@@ -426,27 +426,24 @@ fn artifact_count(tracked: &TrackedRun) -> usize {
 }
 
 fn next_commands(run: &RunView, tracked: Option<&TrackedRun>) -> String {
-    let mut next = vec![(format!("platform runs show {}", run.id), "all about it")];
+    let mut next = vec![(format!("platform runs show {}", run.id), "show run details")];
     if run.state == "succeeded" {
         if let Some(version) = tracked.and_then(|tracked| tracked.models.first()) {
             next.push((
                 format!("platform models show {}", plain(&version.name)),
-                "every version of the model",
+                "list model versions",
             ));
         }
         if tracked.is_some_and(|tracked| artifact_count(tracked) > 0) {
             next.push((
                 format!("platform artifacts download {}", run.id),
-                "fetch its files",
+                "download artifacts",
             ));
         }
     } else {
-        next.push((format!("platform logs {}", run.id), "its whole log"));
+        next.push((format!("platform logs {}", run.id), "show the full log"));
     }
-    next.push((
-        "platform cost --by team".to_owned(),
-        "what each team has spent",
-    ));
+    next.push(("platform cost --by team".to_owned(), "show costs by team"));
     let width = next
         .iter()
         .map(|(command, _)| command.len())

@@ -31,7 +31,7 @@ pub fn short(run: &RunView) -> String {
 pub fn full(run: &RunView) -> String {
     let requested = requested_pools(&run.spec);
     match assigned_pool(run) {
-        Some(pool) if pool != requested => format!("{pool} (asked for {requested})"),
+        Some(pool) if pool != requested => format!("{pool} (requested {requested})"),
         _ => requested,
     }
 }

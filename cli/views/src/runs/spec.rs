@@ -51,9 +51,9 @@ pub fn on_disconnect(spec: &RunSpec) -> String {
     };
     match (setting.mode.as_str(), setting.wait_ms) {
         ("fence", _) => String::new(),
-        ("keep", _) => "it goes on there, and starts nowhere else".to_owned(),
+        ("keep", _) => "keeps running on its node and is not rescheduled".to_owned(),
         ("wait", Some(ms)) => format!(
-            "it starts there again, or elsewhere after {}",
+            "restarts on the same node, or on another after {}",
             duration_ms(ms)
         ),
         (other, _) => plain(other),

@@ -17,7 +17,7 @@ pub fn start_estimate(estimate: &StartEstimate, now_us: u64) -> String {
     }
     if estimate.more_holders > 0 {
         line(format!(
-            "and {} more hold what it needs",
+            "and {} more runs hold GPUs that it needs",
             estimate.more_holders
         ));
     }
@@ -36,19 +36,19 @@ pub fn start_estimate(estimate: &StartEstimate, now_us: u64) -> String {
     }
     line(match &estimate.start {
         Some(start) if start.earliest_us <= now_us => format!(
-            "starts by {} ({}), if runs last as they did before",
+            "starts by {} ({}), based on past run durations",
             utc_timestamp(start.latest_us),
             from_now(start.latest_us, now_us)
         ),
         Some(start) => format!(
-            "starts between {} ({}) and {} ({}), if runs last as they did before",
+            "starts between {} ({}) and {} ({}), based on past run durations",
             utc_timestamp(start.earliest_us),
             from_now(start.earliest_us, now_us),
             utc_timestamp(start.latest_us),
             from_now(start.latest_us, now_us)
         ),
         None => {
-            "start time unknown: a run in the way has no time limit, and too few runs like it have ended"
+            "start time unknown: a blocking run has no time limit, and too few similar runs have finished"
                 .to_owned()
         }
     });
@@ -82,7 +82,7 @@ fn gpus(held_milli: u64) -> String {
 
 fn describe_holder(holder: &BlockingRun, now_us: u64) -> String {
     let until = if holder.stopping {
-        ", and has been told to stop".to_owned()
+        ", and is stopping".to_owned()
     } else if let Some(us) = holder.until_us {
         format!(
             " until {} ({}) at the latest",
@@ -115,7 +115,7 @@ fn describe_position(position: &Position) -> String {
 fn describe_preemption(preemption: &PlannedPreemption, now_us: u64) -> String {
     let runs: Vec<String> = preemption.runs.iter().map(|run| plain(run)).collect();
     format!(
-        "{} to give way to it {}",
+        "{} to be preempted for it {}",
         match runs.as_slice() {
             [one] => format!("{one} is"),
             several => format!("{} are", several.join(", ")),
@@ -129,7 +129,7 @@ fn change(change: &Change) -> (String, String) {
         [] => String::new(),
         runs => {
             let runs: Vec<String> = runs.iter().map(|run| plain(run)).collect();
-            format!("; {} would be stopped for it", runs.join(", "))
+            format!("; {} would be preempted", runs.join(", "))
         }
     };
     (

@@ -31,7 +31,7 @@ pub struct Stage {
 /// `platform deployments list`.
 pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
     if list.deployments.is_empty() {
-        return "nothing is deployed; begin with `platform deploy NAME`\n".to_owned();
+        return "no deployments; create one with `platform deploy NAME`\n".to_owned();
     }
     let rows = list
         .deployments
@@ -69,7 +69,7 @@ pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
 /// `platform deployments traffic`.
 pub fn traffic(history: &TrafficHistory, paint: Paint) -> String {
     if history.minutes.is_empty() {
-        return "nobody asked it then; each minute is known when it is over\n".to_owned();
+        return "no requests in this period; each minute is reported after it ends\n".to_owned();
     }
     let rows = history.minutes.iter().map(|minute| {
         vec![
@@ -98,7 +98,7 @@ pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> Str
             "production",
             deployment
                 .production
-                .map_or_else(|| "nothing".to_owned(), |version| format!("v{version}")),
+                .map_or_else(|| "none".to_owned(), |version| format!("v{version}")),
         ),
         (
             "url",
@@ -166,13 +166,14 @@ fn notes(release: &ReleaseView) -> String {
     }
     if release.shadow_percent > 0 {
         note(format!(
-            "sees copies of {} % of what production is asked; compare them with: platform deployments traffic NAME",
+            "receives {} % of production requests as shadow traffic; compare with: platform deployments \
+             traffic NAME",
             release.shadow_percent
         ));
     }
     if !release.drifted.is_empty() {
         note(format!(
-            "{} moved away from its training; see how far with: platform deployments drift NAME",
+            "{} drifted from the training data; see details with: platform deployments drift NAME",
             plain(&release.drifted.join(", "))
         ));
     }
@@ -191,7 +192,7 @@ fn notes(release: &ReleaseView) -> String {
         note(format!("reason: {}", plain(reason)));
     }
     if release.paused {
-        note("paused; let it go on with `platform deployments resume`".to_owned());
+        note("paused; continue with `platform deployments resume`".to_owned());
     }
     text
 }
@@ -420,23 +421,23 @@ pub fn deployed(deployment: &DeploymentView, release: &ReleaseView, paint: Paint
     let version = release.version;
     let Some(url) = &release.url else {
         return format!(
-            "{name} v{version} is {}; no gateway has told of itself yet: platform deployments show {name}\n",
+            "{name} v{version} is {}; no gateway has registered yet: platform deployments show {name}\n",
             release.state
         );
     };
     if release.paused {
         return format!(
-            "{name} v{version} is {} with {} % of the requests, and paused; let it go on with: platform deployments \
+            "{name} v{version} is {} with {} % of the requests, and paused; continue with: platform deployments \
              resume {name}\n",
             release.state, release.weight_percent
         );
     }
     let mut text = format!("{} {}\n", paint.bold("✓ Deployed at:"), plain(url));
     if release.state == "serving" {
-        text.push_str(&format!("ask it with: platform predict {name} ROWS\n"));
+        text.push_str(&format!("query it with: platform predict {name} ROWS\n"));
     } else {
         text.push_str(&format!(
-            "ask it with: platform predict {name} --version {version} ROWS; into production with: platform \
+            "query it with: platform predict {name} --version {version} ROWS; promote it with: platform \
              deployments promote {name}\n"
         ));
     }
@@ -446,7 +447,7 @@ pub fn deployed(deployment: &DeploymentView, release: &ReleaseView, paint: Paint
 /// `platform approvals list`.
 pub fn approvals(list: &ApprovalList, now_us: u64, paint: Paint) -> String {
     if list.approvals.is_empty() {
-        return "nothing needs a second person\n".to_owned();
+        return "no approval requests\n".to_owned();
     }
     let rows = list
         .approvals
@@ -489,15 +490,15 @@ pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: 
             format!("{}/v{}", plain(&approval.model), approval.version),
         ),
         ("state", approval.state.clone()),
-        ("asked by", plain(&approval.user)),
+        ("requested by", plain(&approval.user)),
         ("needed for", plain(&approval.needed_for.join("\n"))),
         (
             "reason",
             field(|release| release.reason.as_deref().map(plain).unwrap_or_default()),
         ),
-        ("goes to", field(|release| release.goal.clone())),
+        ("target", field(|release| release.goal.clone())),
         ("replicas", field(|release| release.replicas.to_string())),
-        ("each", field(replica_resources)),
+        ("per replica", field(replica_resources)),
         (
             "overrides",
             field(|release| {
@@ -514,13 +515,13 @@ pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: 
             }),
         ),
         (
-            "answered by",
+            "decided by",
             approval.by.as_deref().map(plain).unwrap_or_default(),
         ),
         (
-            "their reason",
+            "decision reason",
             approval.reason.as_deref().map(plain).unwrap_or_default(),
         ),
-        ("ends in", expires_in(approval, now_us)),
+        ("expires in", expires_in(approval, now_us)),
     ])
 }

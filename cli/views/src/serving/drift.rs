@@ -39,8 +39,8 @@ pub struct ColumnDrift {
 const HEADING: [&str; 4] = ["column", "PSI", "test", "verdict"];
 
 /// What it takes to know more, while nothing is known.
-const NO_DATA_MESSAGE: &str = "nothing is measured yet: it takes a model that was registered with reference=, and 200 rows \
-                       that were asked since";
+const NO_DATA_MESSAGE: &str =
+    "no drift data yet: register the model with reference=, then send it at least 200 rows";
 
 /// The look of the page: it must stand alone, also where no network is.
 const STYLE: &str = "body{font:16px/1.5 system-ui,sans-serif;margin:3rem auto;max-width:50rem;padding:0 1rem;\
@@ -95,8 +95,8 @@ pub fn drift_page(drift: &Drift) -> String {
         return page;
     }
     page.push_str(
-        "<p>What the model is asked and answers now, against what it was trained on. The population stability index \
-         (PSI) says how far a column has moved: below 0.1 it is steady, from 0.25 on it has moved.\n<table>\n<tr>",
+        "<p>Recent inputs and predictions, compared with the training data. The population stability index \
+         (PSI) measures the drift of a column: below 0.1 is steady, and 0.25 or more is significant.\n<table>\n<tr>",
     );
     for title in HEADING {
         let _ = write!(page, "<th>{title}");

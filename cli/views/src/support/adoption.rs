@@ -20,10 +20,10 @@ pub fn adoption(report: &AdoptionReport, paint: Paint) -> String {
     };
     let mut text = pairs(&[
         ("on the platform", on_platform),
-        ("the time before", earlier.unwrap_or_default()),
+        ("previous period", earlier.unwrap_or_default()),
         ("runs", format!("{} GPU hours", gpu_hours(report.gpu_us))),
         (
-            "beside them",
+            "off-platform",
             format!("{} GPU hours", gpu_hours(report.off_platform_gpu_us)),
         ),
         (
@@ -52,7 +52,7 @@ pub fn adoption(report: &AdoptionReport, paint: Paint) -> String {
         utc_timestamp(report.until_us)
     ));
     if report.simulated {
-        text.push_str("some of the runs were on simulated devices\n");
+        text.push_str("includes runs on simulated devices\n");
     }
     text
 }

@@ -68,6 +68,6 @@ pub fn notification_settings(settings: &NotificationSettings) -> String {
         [] => "none".to_owned(),
         networks => networks.join(", "),
     };
-    rows.push(("allowed inner networks", networks));
+    rows.push(("allowed private networks", networks));
     pairs(&rows)
 }

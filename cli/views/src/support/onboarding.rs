@@ -28,10 +28,10 @@ pub fn friction(
         zone.text(report.until_us)
     );
     if !report.counting {
-        text.push_str("counting is off; switch it on with: platform friction on\n");
+        text.push_str("friction recording is off; enable it with: platform friction on\n");
     }
     if report.clusters.is_empty() {
-        text.push_str("nothing was counted\n");
+        text.push_str("no events recorded\n");
     }
     for cluster in &report.clusters {
         let people = count(cluster.people.len() as u64, "person", "people");
@@ -135,11 +135,11 @@ pub fn help_request(request: &HelpView, now_us: u64, paint: Paint) -> String {
             explanation(&run.explanation, request.asked_us, paint)
         ));
         text.push_str(&match &run.log_error {
-            Some(error) => format!("its log could not be read: {}\n", plain(error)),
-            None if run.log.is_empty() => "its log was empty\n".to_owned(),
+            Some(error) => format!("failed to read the run's log: {}\n", plain(error)),
+            None if run.log.is_empty() => "the run's log was empty\n".to_owned(),
             None => format!(
                 "{}\n{}",
-                paint.bold("the end of its log:"),
+                paint.bold("last log lines:"),
                 indented(&sanitize(&run.log))
             ),
         });

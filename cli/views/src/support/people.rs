@@ -152,10 +152,10 @@ pub fn people_imported(imported: &PeopleImported, rows: usize) -> String {
         .iter()
         .all(|users| users.is_empty());
     let effect = match imported {
-        _ if is_unchanged => "the directory has all of this already",
+        _ if is_unchanged => "the directory is already up to date",
         PeopleImported { dry_run: true, .. } => "dry run: nothing was changed",
-        PeopleImported { first: true, .. } => "this first import counts for past weeks too",
-        _ => "this counts from now on; past weeks stay as they were",
+        PeopleImported { first: true, .. } => "this first import also applies to past weeks",
+        _ => "changes apply from now on; past weeks are unchanged",
     };
     format!("{changes}{effect}\n")
 }

@@ -603,6 +603,6 @@ fn priority_classes() -> std::collections::BTreeMap<String, PriorityClassView> {
         "burst=80:tenants=nlp,vision",
         "urgent=100:role=tenant-admin",
     ]
-    .map(|text| cli_client::parse::priorities::class(text).expect("a good class"))
+    .map(|text| cli_client::parse::priorities::class(text).expect("the class is valid"))
     .into()
 }

@@ -70,7 +70,7 @@ pub fn model(model: &ModelView, now_us: u64, paint: Paint) -> String {
         })
         .collect();
     let visibility = match model.contents_hidden {
-        true => ", which alone sees its files",
+        true => " (files are visible only to this tenant)",
         false => "",
     };
     format!(

@@ -81,10 +81,10 @@ pub fn imported(summary: &ImportSummary) -> String {
             "class",
             summary.class.as_deref().map(plain).unwrap_or_default(),
         ),
-        ("needs", requirements.join(", ")),
-        ("not known", unknown),
+        ("requires", requirements.join(", ")),
+        ("unresolved", unknown),
         ("size", format!("{}, {files}", bytes(summary.size_bytes))),
-        ("also there", others.join("\n")),
+        ("also found", others.join("\n")),
     ])
 }
 
@@ -106,7 +106,7 @@ pub fn differences(differences: &ModelDiff, paint: Paint) -> String {
     let files = differences.files.iter().map(|(path, sizes)| {
         let mut sizes = sizes.map(|size| size.map(bytes).unwrap_or_default());
         if sizes[0] == sizes[1] {
-            sizes[1].push_str(", other bytes");
+            sizes[1].push_str(", contents differ");
         }
         row(path, sizes)
     });

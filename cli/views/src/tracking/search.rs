@@ -19,7 +19,7 @@ pub fn search_results(
     paint: Paint,
 ) -> String {
     if runs.is_empty() {
-        return "no run fits; see which metrics and parameters a run has with: platform runs show RUN\n".to_owned();
+        return "no matching runs; list a run's metrics and parameters with: platform runs show RUN\n".to_owned();
     }
     let mut fields: Vec<String> = Vec::new();
     let known: BTreeSet<String> = runs.iter().flat_map(fields_of).collect();

@@ -440,7 +440,7 @@ mod tests {
     use platform_spec::PoolName;
 
     fn name(text: &str) -> TenantName {
-        TenantName::new(text).expect("a good name")
+        TenantName::new(text).expect("the name is valid")
     }
 
     fn pool() -> PoolName {
@@ -606,7 +606,7 @@ mod tests {
                     milli: 1_000,
                     within: Some(name("research")),
                 },
-                "{tenant}: 2 of the 8 are for those without a line"
+                "{tenant}: 2 of the 8 GPUs are unassigned"
             );
             let usage: Usage = match tenant {
                 "vision" => &[("vision", 3_000), ("research", 3_000)],
@@ -623,8 +623,14 @@ mod tests {
                     used(usage),
                 )
             };
-            assert!(can_reclaim(6_000), "nlp takes its own from {tenant}");
-            assert!(!can_reclaim(6_001), "and no more");
+            assert!(
+                can_reclaim(6_000),
+                "nlp can reclaim its quota from {tenant}"
+            );
+            assert!(
+                !can_reclaim(6_001),
+                "nlp cannot reclaim more than its quota"
+            );
             let within: Usage = match tenant {
                 "vision" => &[("vision", 2_000), ("research", 2_000)],
                 _ => &[("research", 2_000)],
@@ -639,7 +645,7 @@ mod tests {
                     used(within),
                     used(within)
                 ),
-                "{tenant} keeps what the line leaves it"
+                "{tenant} is within the unassigned quota"
             );
         }
     }
@@ -674,7 +680,7 @@ mod tests {
                 "ads",
                 &[("ads", 7_000), ("products", 7_000)],
                 false,
-                "the other branch is within its quota: what it has is its own",
+                "the other branch is within its quota",
             ),
             (
                 "nlp",
@@ -693,21 +699,21 @@ mod tests {
                     ("products", 9_000),
                 ],
                 false,
-                "its own branch is full: the sibling gives first",
+                "the owner's branch is full, so the sibling is preempted first",
             ),
             (
                 "nlp",
                 "guests",
                 &[("guests", 1_000)],
                 true,
-                "no line at all",
+                "the borrower has no quota",
             ),
             (
                 "guests",
                 "nlp",
                 &[("nlp", 9_000), ("research", 9_000)],
                 false,
-                "nothing is guaranteed to it",
+                "the owner has no quota",
             ),
             (
                 "nlp",

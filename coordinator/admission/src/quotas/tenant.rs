@@ -179,7 +179,7 @@ mod tests {
         };
         let old = rmp_serde::to_vec_named(&2_000_u64).expect("a number encodes");
         assert_eq!(rmp_serde::from_slice::<Quota>(&old).ok(), Some(quota));
-        let new = rmp_serde::to_vec_named(&quota).expect("a line encodes");
+        let new = rmp_serde::to_vec_named(&quota).expect("a quota encodes");
         assert_eq!(rmp_serde::from_slice::<Quota>(&new).ok(), Some(quota));
     }
 
@@ -190,7 +190,11 @@ mod tests {
             limit_milli: None,
             lend_milli,
         };
-        assert_eq!(quota(None).reserved_milli(0), 0, "all of it is lent");
+        assert_eq!(
+            quota(None).reserved_milli(0),
+            0,
+            "all quota can be lent by default"
+        );
         assert_eq!(quota(Some(3_000)).reserved_milli(0), 5_000);
         assert_eq!(quota(Some(3_000)).reserved_milli(4_000), 1_000);
         assert_eq!(quota(Some(3_000)).reserved_milli(6_000), 0);
@@ -199,7 +203,7 @@ mod tests {
 
     #[test]
     fn ancestor_iteration_terminates_on_cycle() {
-        let name = |text: &str| TenantName::new(text).expect("a good name");
+        let name = |text: &str| TenantName::new(text).expect("the name is valid");
         let child_of = |child: &str, parent: &str| {
             let mut tenant = Tenant::new(name(child), 0);
             tenant.parent = Some(name(parent));

@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn indexes_follow_tenant_changes() {
-        let name = |text: &str| TenantName::new(text).expect("a good name");
+        let name = |text: &str| TenantName::new(text).expect("the name is valid");
         let pool = PoolName::default_pool();
         let mut tree: TenantTree = ["company", "nlp", "vision"]
             .iter()

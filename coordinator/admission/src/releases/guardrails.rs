@@ -67,7 +67,7 @@ pub fn resolve<'a>(
         match spec.request.goal {
             Goal::Production => return Err(rejection),
             Goal::Staging => warnings.push(format!(
-                "{}; it will not come into production like this",
+                "{}; this version cannot be promoted to production",
                 rejection.message
             )),
         }
@@ -92,7 +92,7 @@ pub fn resolve<'a>(
 fn validate_request(request: &DeployRequest) -> Result<(), Rejection> {
     let overrides = &request.overrides;
     if overrides.replicas == Some(0) {
-        return Err(Rejection::invalid("0 replicas serve nothing")
+        return Err(Rejection::invalid("invalid replica count: 0")
             .allowed("1 or more")
             .hint(format!(
                 "to stop serving it: platform deployments stop {}",
@@ -111,7 +111,7 @@ fn validate_request(request: &DeployRequest) -> Result<(), Rejection> {
         .map(|threshold| threshold.bound);
     if bound.is_some_and(|bound| !bound.is_finite()) {
         return Err(
-            Rejection::invalid("a threshold that is no number says nothing")
+            Rejection::invalid("the metric threshold is not a finite number")
                 .allowed("a number, as in --override metric='rmse<=3.5'"),
         );
     }
@@ -227,11 +227,11 @@ pub fn check_replicas(policy: &ServingPolicy, replicas: u32) -> Result<(), Rejec
         return Ok(());
     }
     Err(Rejection::refused(format!(
-        "{replicas} replicas are asked for, and no release may have more than {}",
+        "{replicas} replicas requested, but the maximum is {}",
         policy.most_replicas
     ))
     .allowed(format!("1 to {}", policy.most_replicas))
-    .hint("no reason passes this one; an administrator changes it for everybody: platform policy set --serving max-replicas=N"))
+    .hint("this limit cannot be overridden; an administrator can raise it: platform policy set --serving max-replicas=N"))
 }
 
 /// What goes beyond the defaults, in words.
@@ -294,7 +294,7 @@ pub fn check_reason<'a>(
     mut earlier: impl Iterator<Item = &'a str>,
 ) -> Result<(), Rejection> {
     let subject = deviations.join(", ");
-    let example = format!("say why, as in: --reason \"{EXAMPLE_REASON}\"");
+    let example = format!("give a reason, such as: --reason \"{EXAMPLE_REASON}\"");
     let normalize = |text: &str| {
         text.split_whitespace()
             .collect::<Vec<_>>()
@@ -319,16 +319,16 @@ pub fn check_reason<'a>(
         );
     }
     if given == normalize(EXAMPLE_REASON) {
-        return Err(
-            Rejection::refused(format!("{subject}: the reason is the example's"))
-                .allowed("your own reason"),
-        );
+        return Err(Rejection::refused(format!(
+            "{subject}: the reason is copied from the example"
+        ))
+        .allowed("your own reason"));
     }
     if earlier.any(|before| normalize(before) == given) {
         return Err(Rejection::refused(format!(
-            "{subject}: an earlier release gave the very same reason"
+            "{subject}: an earlier release gave the same reason"
         ))
-        .allowed("what is different this time, or that nothing is and why"));
+        .allowed("a new reason that is specific to this release"));
     }
     Ok(())
 }
@@ -337,8 +337,7 @@ pub fn check_reason<'a>(
 fn check_score(spec: &ReleaseSpec) -> Result<(), Rejection> {
     let (model, version) = (&spec.request.model, spec.request.version);
     let threshold = &spec.threshold;
-    let other =
-        "for a model that is judged by something else: --override metric='rmse<=3.5' --reason WHY";
+    let other = "to check a different metric: --override metric='rmse<=3.5' --reason WHY";
     let Some(score) = &spec.request.score else {
         return Err(Rejection::refused(format!(
             "{model} v{version} needs {threshold}, and the run that trained it logged no {}",
@@ -346,7 +345,7 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Rejection> {
         ))
         .allowed(format!("a model whose run logged {}", threshold.metric))
         .hint(format!(
-            "log it where you train: run.log_metrics({{\"{}\": ...}}); {other}",
+            "log it in the training script: run.log_metrics({{\"{}\": ...}}); {other}",
             threshold.metric
         )));
     };
@@ -356,7 +355,7 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Rejection> {
         return Err(Rejection::refused(format!("{model} v{version} {flaw}"))
             .allowed("an accuracy above the share of the largest class, and a recall above 0 for every class")
             .hint(
-                "train a better version, or judge it by a metric that suits rare classes: \
+                "train a better version, or use a metric that suits rare classes: \
                  --override metric='balanced_accuracy>=0.7' --reason WHY",
             ));
     }
@@ -378,13 +377,11 @@ fn check_score(spec: &ReleaseSpec) -> Result<(), Rejection> {
 pub fn check_policy(policy: &ServingPolicy) -> Result<(), Rejection> {
     let is_known = |framework: &str| framework == ANY_FRAMEWORK || FRAMEWORKS.contains(&framework);
     if let Some(unknown) = policy.images.keys().find(|name| !is_known(name)) {
-        return Err(
-            Rejection::invalid(format!("no model is of framework {unknown:?}"))
-                .allowed(format!("{}, {ANY_FRAMEWORK}", FRAMEWORKS.join(", "))),
-        );
+        return Err(Rejection::invalid(format!("unknown framework {unknown:?}"))
+            .allowed(format!("{}, {ANY_FRAMEWORK}", FRAMEWORKS.join(", "))));
     }
     if let Some(image) = policy.images.values().find(|image| !is_image_name(image)) {
-        return Err(Rejection::invalid(format!("{image:?} names no image"))
+        return Err(Rejection::invalid(format!("invalid image {image:?}"))
             .allowed("such as registry.example/team/image@sha256:…"));
     }
     let is_valid = policy.replicas >= 1
@@ -398,8 +395,8 @@ pub fn check_policy(policy: &ServingPolicy) -> Result<(), Rejection> {
     if is_valid {
         return Ok(());
     }
-    Err(Rejection::invalid("these settings of serving cannot be kept").allowed(format!(
-        "replicas from 1 to max-replicas, those up to {MAX_REPLICAS}; cpu and memory above 0; min-accuracy \
+    Err(Rejection::invalid("invalid serving settings").allowed(format!(
+        "replicas from 1 to max-replicas, max-replicas up to {MAX_REPLICAS}; cpu and memory above 0; min-accuracy \
          from 0 to 1; approval-timeout from 1 min to 30 d; busy from 0 to {MAX_BUSY_PERCENT} %"
     )))
 }

@@ -330,7 +330,7 @@ mod tests {
             let requested = threshold("accuracy", at_least, 0.75);
             for non_finite in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
                 let metrics = [("valid_0-accuracy", 0.75), ("valid_1-accuracy", non_finite)];
-                let (metric, value) = selected(&requested, &metrics).expect("there is one");
+                let (metric, value) = selected(&requested, &metrics).expect("a metric matches");
                 assert_eq!(metric, "valid_1-accuracy");
                 assert!(!requested.is_met_by(value), "{value}");
             }

@@ -20,9 +20,9 @@ pub type Elements = Vec<(u32, BTreeMap<String, SweepParameter>)>;
 /// The elements of an array; or why there can be no such array.
 pub fn elements(request: &ArrayRequest) -> Result<Elements, Rejection> {
     ensure(request.most_alive != Some(0), || {
-        Rejection::invalid("with 0 elements at once the array would never start")
+        Rejection::invalid("invalid array concurrency: 0")
             .allowed("at least 1")
-            .hint("as in --array 0-99%8, which runs 8 at once; leave %N out for no limit")
+            .hint("for example, --array 0-99%8 runs 8 at once; omit %N for no limit")
     })?;
     check_ranges(&request.indexes)?;
     let set_count = request.parameters.len() as u64;
@@ -34,10 +34,10 @@ pub fn elements(request: &ArrayRequest) -> Result<Elements, Rejection> {
     };
     if count == 0 || count > MAX_ELEMENTS {
         return Err(
-            Rejection::invalid(format!("{count} elements are asked for"))
+            Rejection::invalid(format!("invalid array size: {count} elements"))
                 .allowed(format!("1 to {MAX_ELEMENTS}"))
                 .hint(if set_count > 0 {
-                    "sweep fewer values, or draw some of them: --sweep-mode random --samples N"
+                    "sweep fewer values, or sample them: --sweep-mode random --samples N"
                 } else {
                     "let each element do more, or submit several arrays"
                 }),
@@ -45,9 +45,9 @@ pub fn elements(request: &ArrayRequest) -> Result<Elements, Rejection> {
     }
     if set_count > 0 && set_count != count {
         return Err(Rejection::invalid(format!(
-            "{count} elements are asked for, with {set_count} sets of parameters"
+            "the array has {count} elements but {set_count} parameter sets"
         ))
-        .allowed("as many of the one as of the other"));
+        .allowed("one parameter set per element"));
     }
     check_parameters(&request.parameters)?;
     let indexes: Vec<u32> = if request.indexes.is_empty() {
@@ -61,10 +61,8 @@ pub fn elements(request: &ArrayRequest) -> Result<Elements, Rejection> {
     };
     let mut seen = BTreeSet::new();
     if let Some(duplicate) = indexes.iter().find(|index| !seen.insert(**index)) {
-        return Err(
-            Rejection::invalid(format!("index {duplicate} is named twice"))
-                .allowed("each index once, as in 0-9,20"),
-        );
+        return Err(Rejection::invalid(format!("duplicate index {duplicate}"))
+            .allowed("each index once, as in 0-9,20"));
     }
     let mut parameters = request.parameters.iter();
     Ok(indexes
@@ -92,8 +90,11 @@ fn check_parameters(sets: &[BTreeMap<String, SweepParameter>]) -> Result<(), Rej
         return Ok(());
     };
     ensure((1..=MAX_PARAMETERS).contains(&first.len()), || {
-        Rejection::invalid(format!("{} parameters are swept", first.len()))
-            .allowed(format!("1 to {MAX_PARAMETERS}"))
+        Rejection::invalid(format!(
+            "invalid number of sweep parameters: {}",
+            first.len()
+        ))
+        .allowed(format!("1 to {MAX_PARAMETERS}"))
     })?;
     let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     for name in first.keys() {
@@ -136,7 +137,7 @@ fn check_parameters(sets: &[BTreeMap<String, SweepParameter>]) -> Result<(), Rej
         |value: &SweepParameter| matches!(value, SweepParameter::Text(text) if text.contains('\0'));
     if let Some((name, _)) = sets.iter().flatten().find(|(_, value)| has_nul(value)) {
         return Err(Rejection::invalid(format!(
-            "a value of parameter {name:?} holds a NUL byte"
+            "a value of parameter {name:?} contains a NUL byte"
         )));
     }
     Ok(())
@@ -155,7 +156,7 @@ pub fn check_size(
     let bytes = spec_bytes.saturating_mul(elements.len() as u64);
     if bytes > MAX_ARRAY_BYTES {
         return Err(Rejection::invalid(format!(
-            "{} elements of a specification of {spec_bytes} bytes take {bytes} bytes",
+            "the array is too large: {} elements of {spec_bytes} bytes each total {bytes} bytes",
             elements.len()
         ))
         .allowed(format!("at most {MAX_ARRAY_BYTES} bytes"))

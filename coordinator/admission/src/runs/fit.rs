@@ -175,7 +175,7 @@ pub fn check_ever_fits(
                 gpus(demand.gpu_milli())
             ))
             .allowed(format!("up to --gpus {largest}"))
-            .hint("ask for less, or for several nodes with --nodes N")
+            .hint("request fewer GPUs, or use several nodes with --nodes N")
         }
         Shortfall::Cpu => {
             let largest = shapes
@@ -217,17 +217,18 @@ fn missing_runtime_hint(
     };
     match (&spec.serving, &spec.image) {
         (Some(_), None) => {
-            "have an administrator name an image for served models: platform policy set --serving image.default=IMAGE"
+            "ask an administrator to set an image for served models: platform policy set --serving image.default=IMAGE"
         }
         (Some(_), Some(_)) => {
-            "choose another pool; images for served models are the policy's: platform policy show"
+            "choose another pool; the policy sets the images for served models: platform policy show"
         }
         (None, None) if offers("docker") => {
-            "its nodes take containers alone: add --image IMAGE, or have an administrator name one for all runs: \
+            "the pool runs only containers: add --image IMAGE, or ask an administrator to set a default: \
              platform policy set --default-image IMAGE"
         }
         (None, Some(_)) if spec.image == policy.default_image => {
-            "runs that name no image are in containers by the policy (platform policy show): choose another pool"
+            "the policy sets a default image, so every run needs a container (platform policy show): choose \
+             another pool"
         }
         (None, Some(_)) if offers("process") && policy.default_image.is_none() => {
             "leave out --image to use the process runtime, or choose another pool"

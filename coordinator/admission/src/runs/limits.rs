@@ -41,7 +41,7 @@ fn check_dimension(
             None => String::new(),
         };
         format!(
-            "ask for less, or have it raised: platform quotas set {name} {}{}{}{}",
+            "request fewer GPUs, or ask an administrator to run: platform quotas set {name} {}{}{}{}",
             dimension.flags(),
             part("--gpus", entry.map(|entry| entry.quota_milli)),
             part("--limit", entry.and_then(|entry| entry.limit_milli)),

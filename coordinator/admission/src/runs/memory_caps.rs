@@ -62,7 +62,7 @@ pub fn check<'a>(
     ))
     .allowed(format!("up to {cap_mib} MiB for the whole run"))
     .hint(format!(
-        "ask for fewer GPUs, or for less of each, as in: --gpu-memory {per_device_mib}M"
+        "request fewer GPUs, or less memory per GPU: --gpu-memory {per_device_mib}M"
     )))
 }
 

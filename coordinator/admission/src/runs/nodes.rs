@@ -102,7 +102,7 @@ fn check_gpu_constraints(spec: &WorkloadSpec) -> Result<(), Rejection> {
     if has_gpu_constraints(spec) && spec.demand().devices == 0 {
         return Err(
             Rejection::invalid("a GPU model or GPU memory is asked for, but no GPU")
-                .allowed("at least one GPU, or neither of the two")
+                .allowed("at least one GPU, or neither --gpu-model nor --gpu-memory")
                 .hint("add --gpus 1"),
         );
     }

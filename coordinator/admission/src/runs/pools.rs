@@ -58,7 +58,7 @@ pub(super) fn resolve(
 
 fn skip_warning(pool: &PoolName, rejection: &Rejection) -> String {
     format!(
-        "pool {pool} is left out, for the run could never start there: {}",
+        "pool {pool} is skipped because the run could never start there: {}",
         rejection.message
     )
 }
@@ -67,7 +67,7 @@ fn check_names(pools: &BTreeMap<PoolName, Pool>, spec: &WorkloadSpec) -> Result<
     let requested: Vec<&PoolName> = spec.pools().collect();
     if requested.len() > MAX_POOLS {
         return Err(
-            Rejection::invalid(format!("{} pools are named", requested.len()))
+            Rejection::invalid(format!("too many pools: {}", requested.len()))
                 .allowed(format!("up to {MAX_POOLS}")),
         );
     }
@@ -76,8 +76,8 @@ fn check_names(pools: &BTreeMap<PoolName, Pool>, spec: &WorkloadSpec) -> Result<
             return Err(unknown_pool(pool.as_str(), pools));
         }
         if requested[..position].contains(pool) {
-            return Err(Rejection::invalid(format!("pool {pool} is named twice"))
-                .allowed("each pool once, the one to be tried first before the others"));
+            return Err(Rejection::invalid(format!("pool {pool} is listed twice"))
+                .allowed("each pool once, in order of preference"));
         }
     }
     Ok(())

@@ -104,9 +104,9 @@ impl<'a> PriorityResolver<'a> {
     fn with_allowed_classes(&self, rejection: Rejection) -> Rejection {
         let allowed = self.allowed_classes();
         let Some((highest, class)) = allowed.last() else {
-            return rejection
-                .allowed("no priority class is open to you")
-                .hint("ask a platform engineer to open one: platform policy set --priority-class");
+            return rejection.allowed("no priority class is open to you").hint(
+                "ask an administrator for access to a class: platform policy set --priority-class",
+            );
         };
         let labels: Vec<String> = allowed
             .iter()
@@ -119,7 +119,8 @@ impl<'a> PriorityResolver<'a> {
                 class.priority
             ))
             .hint(format!(
-                "ask for one of them, as in --priority {highest}; who may use which: platform policy show"
+                "use an allowed class, such as --priority {highest}; see the restrictions with: platform \
+                 policy show"
             ))
     }
 
@@ -152,7 +153,7 @@ pub fn check_classes(policy: &Policy, tenants: &TenantTree) -> Result<(), Reject
     let classes = &policy.priority_classes;
     if classes.len() > MAX_CLASSES {
         return Err(
-            Rejection::invalid(format!("{} priority classes are too many", classes.len()))
+            Rejection::invalid(format!("too many priority classes: {}", classes.len()))
                 .allowed(format!("up to {MAX_CLASSES}")),
         );
     }
@@ -176,7 +177,7 @@ pub fn check_classes(policy: &Policy, tenants: &TenantTree) -> Result<(), Reject
             && (!Role::PlatformAdmin.includes(role) || !role.includes(Role::Member))
         {
             return Err(Rejection::invalid(format!(
-                "priority class {name} is for a role that submits nothing: {}",
+                "priority class {name} requires a role that cannot submit runs: {}",
                 role.as_str()
             ))
             .allowed("member, tenant-admin, platform-admin"));

@@ -46,7 +46,7 @@ pub(super) fn check(spec: &WorkloadSpec) -> Result<(), Rejection> {
     check_amounts(spec)?;
     check_times(spec)?;
     ensure(spec.gpu_memory_mib != Some(0), || {
-        Rejection::invalid("a GPU-memory cap of 0 leaves nothing to run in")
+        Rejection::invalid("invalid GPU memory cap: 0")
             .allowed("more than 0, as in --gpu-memory 20G")
     })?;
     check_files(spec)?;
@@ -59,7 +59,7 @@ pub(super) fn check(spec: &WorkloadSpec) -> Result<(), Rejection> {
         .allowed(
             "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
         )
-        .hint("give another with --model")
+        .hint("choose another name with --model")
     })
 }
 
@@ -70,7 +70,7 @@ fn check_command(spec: &WorkloadSpec) -> Result<(), Rejection> {
             .allowed(format!(
                 "1 to {MAX_NAME_BYTES} bytes without control characters"
             ))
-            .hint("give another with --name")
+            .hint("choose another name with --name")
     })?;
     ensure(
         spec.command
@@ -78,7 +78,7 @@ fn check_command(spec: &WorkloadSpec) -> Result<(), Rejection> {
             .is_some_and(|program| !program.is_empty()),
         || {
             Rejection::invalid("the command is empty")
-                .hint("say what to run, as in: platform run -- python train.py")
+                .hint("specify a command, such as: platform run -- python train.py")
         },
     )?;
     if let Some(argument) = spec.command.iter().find(|argument| argument.contains('\0')) {
@@ -123,7 +123,7 @@ fn check_amounts(spec: &WorkloadSpec) -> Result<(), Rejection> {
     ensure(
         spec.gpus.is_none() || spec.gpu_share_milli.is_none(),
         || {
-            Rejection::invalid("both whole GPUs and a fraction are asked for")
+            Rejection::invalid("cannot request both whole GPUs and a fraction")
                 .allowed("one of --gpus N and --gpu-fraction F")
         },
     )?;
@@ -134,11 +134,11 @@ fn check_amounts(spec: &WorkloadSpec) -> Result<(), Rejection> {
             .hint("for whole GPUs use --gpus N")
     })?;
     ensure((1..=MAX_NODES).contains(&spec.nodes), || {
-        Rejection::invalid(format!("{} nodes are asked for", spec.nodes))
+        Rejection::invalid(format!("invalid node count: {}", spec.nodes))
             .allowed(format!("1 to {MAX_NODES}"))
     })?;
     ensure(spec.retries <= MAX_RETRIES, || {
-        Rejection::invalid(format!("{} retries are asked for", spec.retries))
+        Rejection::invalid(format!("invalid retry count: {}", spec.retries))
             .allowed(format!("0 to {MAX_RETRIES}"))
     })?;
     let priorities = -PRIORITY_BOUND..=PRIORITY_BOUND;
@@ -160,7 +160,7 @@ fn check_times(spec: &WorkloadSpec) -> Result<(), Rejection> {
     ensure(
         spec.on_disconnect != OnDisconnect::Wait { for_ms: 0 },
         || {
-            Rejection::invalid("waiting 0 s for a node that is cut off is no wait")
+            Rejection::invalid("invalid wait time for a disconnected node: 0 s")
                 .allowed("more than 0, as in --on-disconnect wait:2h")
                 .hint("to start elsewhere at once: --on-disconnect fence")
         },
@@ -169,12 +169,12 @@ fn check_times(spec: &WorkloadSpec) -> Result<(), Rejection> {
         return Ok(());
     };
     let limit_ms = spec.time_limit_ms.ok_or_else(|| {
-        Rejection::invalid("a warning before the time limit is asked for, and no time limit")
+        Rejection::invalid("--warn-before is set, but the run has no time limit")
             .hint("add --time-limit 2h")
     })?;
     ensure((1..limit_ms).contains(&warning.before_ms), || {
         Rejection::invalid(format!(
-            "a warning {} s before a time limit of {} s would never come",
+            "invalid warning time: {} s before a time limit of {} s",
             warning.before_ms / 1000,
             limit_ms / 1000
         ))
@@ -213,7 +213,7 @@ pub fn check_image(image: &str) -> Result<(), Rejection> {
     let is_blank = |character: char| character.is_control() || character.is_whitespace();
     if image.is_empty() || image.starts_with('-') || image.chars().any(is_blank) {
         return Err(Rejection::invalid(format!("image {image:?} is not valid"))
-            .allowed("an image reference without blanks, as in registry/name:tag"));
+            .allowed("an image reference without whitespace, as in registry/name:tag"));
     }
     Ok(())
 }
@@ -229,7 +229,7 @@ pub fn check_package_index(packages: &str, url: &str) -> Result<(), Rejection> {
         || stem.contains("--")
     {
         return Err(
-            Rejection::invalid(format!("{packages:?} names no Python packages")).allowed(
+            Rejection::invalid(format!("invalid Python package pattern {packages:?}")).allowed(
                 "a name in lower-case letters, digits and single '-', or prefix*: acme-core, acme-*",
             ),
         );
@@ -240,17 +240,17 @@ pub fn check_package_index(packages: &str, url: &str) -> Result<(), Rejection> {
     let host = address.and_then(|address| address.split('/').next());
     if host.is_some_and(|host| host.contains('@')) {
         return Err(Rejection::invalid(format!(
-            "the index for {packages} has a password, and everybody may read the policy"
+            "the index URL for {packages} contains a password, but all users can read the policy"
         ))
         .hint(
-            "let the nodes have it: in pip.conf, or in PIP_EXTRA_INDEX_URL with the same address",
+            "set the password on the nodes: in pip.conf, or in PIP_EXTRA_INDEX_URL with the same address",
         ));
     }
     let is_blank = |character: char| character.is_control() || character.is_whitespace();
     if host.is_none_or(str::is_empty) || url.len() > MAX_URL_BYTES || url.chars().any(is_blank) {
         return Err(
-            Rejection::invalid(format!("{url:?} is no index of packages"))
-                .allowed("the address of one, as in https://packages.example/simple"),
+            Rejection::invalid(format!("invalid package index URL {url:?}"))
+                .allowed("an HTTP or HTTPS URL, such as https://packages.example/simple"),
         );
     }
     Ok(())

@@ -126,7 +126,7 @@ fn own_actors(
         requested.filter(|requested| *requested != own && *requested != unqualified)
     {
         return Err(ApiError::forbidden(format!(
-            "what {other:?} did is not shown to {}, who has the role {}",
+            "the audit entries of {other:?} are not visible to {}, who has the role {}",
             identity.user,
             identity.role.as_str()
         ))

@@ -27,13 +27,13 @@ pub async fn create(
     if !identity.may_see(&tenant) {
         return Err(
             ApiError::forbidden(format!("{} does not administer {tenant}", identity.user))
-                .allowed("your own tenant, and those below it"),
+                .allowed("your own tenant and its descendants"),
         );
     }
     let ttl_ms = request.ttl_ms.unwrap_or(DEFAULT_TTL_MS);
     if !(1..=MAX_TTL_MS).contains(&ttl_ms) {
         return Err(ApiError::invalid(format!(
-            "an invitation for {} s is out of range",
+            "invitation lifetime of {} s is out of range",
             ttl_ms / 1000
         ))
         .allowed("1 s to 90 d"));
@@ -59,7 +59,7 @@ pub async fn accept(
     let invitation = invitation
         .filter(|identity| identity.role == Role::Invitation)
         .ok_or_else(|| {
-            ApiError::not_found("the invitation is unknown, or has ended")
+            ApiError::not_found("the invitation is unknown, expired or revoked")
                 .hint("ask your team for a new one: platform invite")
         })?;
     let new = NewToken {

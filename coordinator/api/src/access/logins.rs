@@ -43,11 +43,11 @@ const ACTOR: &str = "sign-on";
 
 impl From<SsoError> for ApiError {
     fn from(error: SsoError) -> Self {
-        tracing::warn!(%error, "a login has failed");
+        tracing::warn!(%error, "SSO login failed");
         match error {
             SsoError::Unavailable(message) => Self::unavailable(message).hint("try again later"),
             other => Rejection::refused(other.to_string())
-                .hint("begin the login again; if it fails again, tell a platform administrator")
+                .hint("log in again; if it still fails, contact a platform administrator")
                 .into(),
         }
     }
@@ -202,7 +202,7 @@ impl<'a> SsoContext<'a> {
         let state = params.state.as_deref().unwrap_or_default();
         if blake3::hash(state.as_bytes()) != blake3::hash(ticket.state.as_bytes()) {
             return Err(login_failed(
-                "the provider's answer belongs to another login",
+                "the provider's response belongs to another login",
             ));
         }
         if let Some(error) = &params.error {
@@ -210,7 +210,8 @@ impl<'a> SsoContext<'a> {
             return Err(SsoError::rejected(error, description).into());
         }
         let code = params.code.as_deref();
-        let code = code.ok_or_else(|| login_failed("the provider's answer has no code"))?;
+        let code =
+            code.ok_or_else(|| login_failed("the provider's response has no authorization code"))?;
         let _permit = self.app.logins.permit()?;
         let claim = self
             .app
@@ -242,7 +243,7 @@ impl<'a> SsoContext<'a> {
         });
         let applied = self.app.driver.propose(ACTOR, None, command).await?;
         if let Some(Event::Rejected { refusal: rejection }) = applied.events.first() {
-            tracing::warn!(why = rejection.message, "a login was refused");
+            tracing::warn!(why = rejection.message, "SSO login rejected");
             return Err(rejection.clone().into());
         }
         let token = find_token(self.app, &id)?;
@@ -302,7 +303,7 @@ async fn handle_callback(
     }
     let ticket = sso.decrypt(cookie_named(headers, TICKET_COOKIE).unwrap_or_default())?;
     let Flow::Console { secrets, page } = &ticket.flow else {
-        return Err(login_failed("this login was not begun in a browser"));
+        return Err(login_failed("this login was not started in a browser"));
     };
     let grant = sso.redeem(&ticket, secrets, params).await?;
     let secret = sso.issue(grant, CONSOLE_PREFIX).await?.secret;
@@ -340,7 +341,7 @@ pub async fn begin(
     let _permit = app.logins.permit()?;
     let device = app.sso.provider.begin_device(&sso.registration).await?;
     let device = device.ok_or_else(|| {
-        Rejection::refused("the provider offers no login by device code")
+        Rejection::refused("the provider does not support login by device code")
             .hint("platform login --browser")
     })?;
     let (ttl_s, device_code) = (device.expires_in_s.min(LOGIN_TTL_S), device.device_code);
@@ -363,7 +364,7 @@ pub async fn complete(
     let ticket = sso.decrypt(&request.ticket)?;
     let progress = |created, slow_down| Ok(Json(LoginProgress { created, slow_down }));
     let grant = match &ticket.flow {
-        Flow::Console { .. } => return Err(login_failed("this login was begun in a browser")),
+        Flow::Console { .. } => return Err(login_failed("this login was started in a browser")),
         Flow::Program { secrets } => {
             let params = CallbackQuery::parse(&request.query.unwrap_or_default());
             sso.redeem(&ticket, secrets, &params).await?

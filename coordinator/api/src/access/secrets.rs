@@ -40,7 +40,7 @@ fn find_secret(
         .map(|(name, secret)| view(tenant, name, secret))
         .ok_or_else(|| {
             ApiError::not_found(format!("tenant {tenant} has no secret {name:?}"))
-                .hint("see those it has with: platform secrets list")
+                .hint("list the tenant's secrets with: platform secrets list")
         })
 }
 
@@ -74,7 +74,7 @@ pub async fn set(
         return Err(
             ApiError::invalid(format!("the value of secret {name:?} has {bytes} bytes"))
                 .allowed(format!("1 to {MAX_SECRET_BYTES} bytes of text"))
-                .hint("put what is larger into the folder of the run, or into an artifact"),
+                .hint("store larger values in the run's folder or in an artifact"),
         );
     }
     let sealed = app.cipher.encrypt(&tenant, &name, &request.value)?;

@@ -42,7 +42,7 @@ pub fn cookie(app: &App, value: &str, attributes: &str) -> Result<HeaderValue, A
     let text =
         format!("{SESSION_COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{attributes}");
     HeaderValue::from_str(&text)
-        .map_err(|_| ApiError::invalid("the token has characters that no token has"))
+        .map_err(|_| ApiError::invalid("the token contains invalid characters"))
 }
 
 /// POST /v1/session.
@@ -52,7 +52,7 @@ pub async fn begin(
 ) -> Result<WithCookie<Json<Whoami>>, ApiError> {
     let code = request.code.as_deref();
     if code.is_none() && request.token.is_none() {
-        return Err(ApiError::invalid("there is neither a token nor a code"));
+        return Err(ApiError::invalid("a token or a code is required"));
     }
     let secret = request.token.or_else(|| app.session_codes.take(code?));
     let unauthenticated = || {
@@ -64,7 +64,7 @@ pub async fn begin(
         ApiError::new(
             axum::http::StatusCode::UNAUTHORIZED,
             "unauthenticated",
-            format!("{credential} is unknown, or has ended"),
+            format!("{credential} is invalid or has expired"),
         )
         .hint("get a new link with: platform open")
     };

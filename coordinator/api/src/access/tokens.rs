@@ -136,7 +136,7 @@ pub async fn create_token(
 ) -> Result<Json<TokenCreated>, ApiError> {
     reject_run_token(&identity)?;
     let role = Role::parse(&request.role).ok_or_else(|| {
-        ApiError::invalid(format!("role {:?} is not known", request.role))
+        ApiError::invalid(format!("unknown role {:?}", request.role))
             .allowed("viewer, member, tenant-admin, platform-admin, agent, gateway")
     })?;
     let tenant = TenantName::new(&request.tenant)?;

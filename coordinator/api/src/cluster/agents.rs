@@ -77,7 +77,7 @@ impl AgentServer {
                     credential,
                 }) => Ok(agent(credential, Some(node))),
                 Some(_) => Err(Status::permission_denied(
-                    "only an agent's certificate opens an agent's session",
+                    "an agent certificate is required",
                 )),
                 None => Err(Status::unauthenticated(
                     "the certificate is missing or revoked",
@@ -94,9 +94,7 @@ impl AgentServer {
             secret.and_then(|secret| identify(&self.app, secret, coordinator_driver::now_us()));
         match identity {
             Some(identity) if identity.role == Role::Agent => Ok(agent(identity.token, None)),
-            Some(_) => Err(Status::permission_denied(
-                "only an agent's token opens an agent's session",
-            )),
+            Some(_) => Err(Status::permission_denied("an agent token is required")),
             None => Err(Status::unauthenticated(
                 "the token is missing, unknown, expired or revoked",
             )),
@@ -130,16 +128,18 @@ impl AgentService for AgentServer {
             message: Some(agent_message::Message::Hello(hello)),
         }) = incoming.message().await?
         else {
-            return Err(Status::failed_precondition("a session begins with hello"));
+            return Err(Status::failed_precondition(
+                "the first message of a session must be Hello",
+            ));
         };
         if hello.protocol_version != AGENT_PROTOCOL_VERSION {
             return Err(Status::failed_precondition(format!(
-                "the agent speaks protocol {}, and this coordinator {AGENT_PROTOCOL_VERSION}",
+                "protocol version mismatch: the agent uses {}, the coordinator {AGENT_PROTOCOL_VERSION}",
                 hello.protocol_version
             )));
         }
         let mut description = description(&hello).map_err(|error| {
-            Status::invalid_argument(format!("{error}: allowed are {}", error.allowed))
+            Status::invalid_argument(format!("{error} (allowed: {})", error.allowed))
         })?;
         if !self.app.supports(GANG_NETWORKS_LEVEL) {
             description.gang_address = None;
@@ -151,7 +151,7 @@ impl AgentService for AgentServer {
         let node = description.name.clone();
         if let Some(bound) = agent.node.filter(|bound| *bound != *node.as_str()) {
             return Err(Status::permission_denied(format!(
-                "the certificate is of node {bound}, not of {node}"
+                "the certificate was issued for node {bound}, not {node}"
             )));
         }
         // Before anything else: a stranger is no sign that the node lives.
@@ -164,7 +164,7 @@ impl AgentService for AgentServer {
         self.app.agent_sessions.set_unsent(&node, unsent);
         if !self.app.agent_sessions.accept_hello(&node) {
             return Err(Status::unavailable(
-                "the node is being declared lost; say hello again",
+                "the node is being marked as lost; reconnect",
             ));
         }
         let (outgoing, receiver) = mpsc::channel(MESSAGES_IN_FLIGHT);
@@ -207,7 +207,7 @@ impl AgentService for AgentServer {
             }),
         );
         dispatch::send_full_state(&app.driver, &app.agent_sessions, &node, &held_keys);
-        tracing::info!(%node, held = held_keys.len(), "an agent opened its session");
+        tracing::info!(%node, held = held_keys.len(), "agent session opened");
         tokio::spawn(async move {
             let ended = run_session(
                 &app,
@@ -220,8 +220,8 @@ impl AgentService for AgentServer {
             .await;
             app.agent_sessions.close(&node, id);
             match ended {
-                Ok(()) => tracing::info!(%node, "an agent closed its session"),
-                Err(status) => tracing::warn!(%node, %status, "an agent's session broke"),
+                Ok(()) => tracing::info!(%node, "agent session closed"),
+                Err(status) => tracing::warn!(%node, %status, "agent session failed"),
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
@@ -256,7 +256,9 @@ impl AgentService for AgentServer {
                 == Some(true)
         };
         if !node.is_some_and(owns_node) {
-            return Err(Status::not_found("nobody waits there to be led in"));
+            return Err(Status::not_found(
+                "no pending exec session matches this request",
+            ));
         }
         let (inward, receiver) = mpsc::channel(EXEC_CHANNEL_CAPACITY);
         let visit = ExecStreams { outward, inward };
@@ -271,7 +273,7 @@ impl AgentService for AgentServer {
         let agent = self.authenticate(&request)?;
         let request = request.into_inner();
         let key = request.key.as_ref().map(key_from_proto);
-        let key = key.ok_or_else(|| Status::invalid_argument("the member's key is missing"))?;
+        let key = key.ok_or_else(|| Status::invalid_argument("missing rank key"))?;
         let (node, values) = self.app.driver.read(|state| {
             let grant = state
                 .rank_secrets(key, Epoch(request.epoch))
@@ -280,12 +282,12 @@ impl AgentService for AgentServer {
             let values = secrets
                 .map(|(name, secret)| {
                     let secret = secret.ok_or_else(|| {
-                        Status::not_found(format!("secret {name} was removed since it was asked for"))
+                        Status::not_found(format!("secret {name} was removed after the run was submitted"))
                     })?;
                     let value = self.app.cipher.decrypt(grant.tenant, name, &secret.sealed);
                     let value = value.ok_or_else(|| {
                         Status::not_found(format!(
-                            "secret {name} was set in another cluster, or with another key: set it again"
+                            "secret {name} was encrypted in another cluster or with another key: set it again"
                         ))
                     })?;
                     Ok((name.to_owned(), value))
@@ -329,7 +331,7 @@ impl AgentService for AgentServer {
         let first = incoming
             .message()
             .await?
-            .ok_or_else(|| Status::invalid_argument("nothing was sent"))?;
+            .ok_or_else(|| Status::invalid_argument("empty upload stream"))?;
         let sha256 = first.sha256;
         let rest = incoming.map(|chunk| match chunk {
             Ok(chunk) => Ok(chunk.content),
@@ -354,7 +356,7 @@ impl AgentService for AgentServer {
             request
                 .key
                 .as_ref()
-                .ok_or_else(|| Status::invalid_argument("the member's key is missing"))?,
+                .ok_or_else(|| Status::invalid_argument("missing rank key"))?,
         );
         if platform_run(&request.tracked_run) != Some(key.run)
             || check_tracked_name(&request.tracked_run).is_err()
@@ -370,7 +372,7 @@ impl AgentService for AgentServer {
             && !crate::tracking::permissions::is_workload_writer(&request.writer)
         {
             return Err(Status::invalid_argument(format!(
-                "writer {:?} is not one of this member: allowed are {agent_writer}, and w- with 16 hexadecimal digits",
+                "invalid writer {:?} for this rank: expected {agent_writer}, or w- followed by 16 hexadecimal digits",
                 request.writer
             )));
         }
@@ -426,7 +428,7 @@ impl AgentServer {
         match self.app.agent_sessions.was_opened_by(node, &agent.identity) {
             Some(true) => Ok(()),
             Some(false) => Err(Status::permission_denied(format!(
-                "{} is on node {node}, whose session another agent opened",
+                "{} is on node {node}, whose session belongs to another agent",
                 key.run
             ))),
             None => Err(Status::unavailable(format!(
@@ -448,8 +450,9 @@ impl AgentServer {
             return Ok(());
         }
         Err(Status::failed_precondition(format!(
-            "{node} is connected from another machine, or from this one before it was rebooted: then this agent is let in \
-             within moments. If its data folder was copied from there, start it with an empty one and another --node NAME"
+            "{node} is connected from another machine. If this machine just rebooted, the agent will \
+             reconnect shortly. If its data folder was copied, start it with an empty one and another --node \
+             NAME"
         )))
     }
 
@@ -487,7 +490,7 @@ impl AgentServer {
         let confirmed = self.app.driver.linearize().await;
         confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
         if !is_caught_up() {
-            tracing::warn!(%node, agent_epoch, "the node has met later epochs than this cluster has: they go on from there");
+            tracing::warn!(%node, agent_epoch, "node has seen a higher epoch; advancing the cluster's epoch");
             let epoch = Epoch(agent_epoch);
             self.propose(node, Command::PassEpoch(commands::PassEpoch { epoch }))
                 .await?;
@@ -695,7 +698,9 @@ async fn run_session(
             return Ok(());
         }
         if app.driver.role() != LeaderRole::Leader {
-            return Err(Status::unavailable("another coordinator leads now"));
+            return Err(Status::unavailable(
+                "this coordinator is no longer the leader",
+            ));
         }
         // In a cluster whoever revokes its credential ends the session.
         if app.member.is_none() && token_role(app, credential) != Some(Role::Agent) {
@@ -707,7 +712,7 @@ async fn run_session(
                 if !is_fully_registered && app.supports(LOCALITY_LEVEL) =>
             {
                 return Err(Status::unavailable(
-                    "all coordinators know now what was left out of hello: say it again",
+                    "the cluster's feature level was raised; reconnect to register again",
                 ));
             }
             Some(agent_message::Message::Heartbeat(heartbeat)) => {
@@ -734,7 +739,7 @@ async fn run_session(
             }
             Some(agent_message::Message::Hello(_)) | None => {
                 return Err(Status::failed_precondition(
-                    "hello comes once, at the beginning",
+                    "unexpected message: Hello is only valid at the start of a session",
                 ));
             }
         }

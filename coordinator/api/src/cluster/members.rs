@@ -26,8 +26,8 @@ use std::time::SystemTime;
 
 fn member(app: &App) -> Result<&Member, ApiError> {
     app.member.as_deref().ok_or_else(|| {
-        ApiError::not_found("this coordinator serves alone and belongs to no cluster").hint(
-            "begin one in a new data folder with: platform coordinator init --address HOST:PORT",
+        ApiError::not_found("this coordinator is standalone and belongs to no cluster").hint(
+            "create one in a new data folder with: platform coordinator init --address HOST:PORT",
         )
     })
 }
@@ -117,13 +117,15 @@ pub async fn create_token(
         },
         ("agent", None) => {
             return Err(
-                ApiError::invalid("an agent's join token is bound to its node")
+                ApiError::invalid("a join token for an agent requires a node name")
                     .hint("platform cluster token --role agent --node NAME"),
             );
         }
         (role, _) => {
-            return Err(ApiError::invalid(format!("a {role} cannot join like this"))
-                .allowed("coordinator, or agent with a node"));
+            return Err(
+                ApiError::invalid(format!("invalid join token request for role {role}"))
+                    .allowed("coordinator, or agent with a node"),
+            );
         }
     };
     let secret = secrets::join_secret()?;
@@ -184,7 +186,7 @@ pub async fn join(
             coordinator,
         }) => (credential.clone(), *coordinator),
         Some(Event::Rejected { refusal: rejection }) => return Err(rejection.clone().into()),
-        _ => return Err(ApiError::internal("a join that did nothing")),
+        _ => return Err(ApiError::internal("the join command produced no event")),
     };
     let holder = app
         .driver
@@ -196,7 +198,11 @@ pub async fn join(
             app.agent_sessions.end_session(&node);
             Party::Agent(node.to_string())
         }
-        None => return Err(ApiError::forbidden("whoever joined was revoked since")),
+        None => {
+            return Err(ApiError::forbidden(
+                "the credential issued for this join has been revoked",
+            ));
+        }
     };
     let subject = Subject {
         party,
@@ -233,11 +239,11 @@ fn check_no_other_agent(app: &App, hash: &str, headers: &HeaderMap) -> Result<()
     Err(ApiError::new(
         http::StatusCode::CONFLICT,
         "conflict",
-        format!("node {node} has another agent, which is connected"),
+        format!("another agent is already connected as node {node}"),
     )
     .hint(format!(
-        "a machine beside it needs a name of its own: platform cluster token --role agent --node NAME; one that takes \
-         its place joins after: platform cluster revoke {node}"
+        "to add a machine, use a new name: platform cluster token --role agent --node NAME; to replace the \
+         node, first run: platform cluster revoke {node}"
     )))
 }
 
@@ -247,7 +253,7 @@ fn sign_certificate(member: &Member, request: &str, subject: &Subject) -> Result
         .ca
         .issue(request, subject, &[], SystemTime::now())
         .map_err(|error| {
-            ApiError::invalid(format!("the certificate request cannot be used: {error}"))
+            ApiError::invalid(format!("invalid certificate request: {error}"))
                 .allowed("PKCS #10 in PEM, signed by its own key")
         })
 }
@@ -262,7 +268,7 @@ fn authenticate_certificate(
         ApiError::new(
             http::StatusCode::UNAUTHORIZED,
             "unauthenticated",
-            "no certificate that the cluster knows was shown",
+            "the client certificate is missing, unknown or revoked",
         )
         .hint("join again: platform cluster token")
     };
@@ -328,7 +334,7 @@ pub async fn announce(
 ) -> Result<Json<ClusterView>, ApiError> {
     let Party::Coordinator(id) = authenticate_certificate(&app, caller.as_deref(), &headers)?.party
     else {
-        return Err(ApiError::forbidden("only a coordinator announces itself"));
+        return Err(ApiError::forbidden("a coordinator certificate is required"));
     };
     let command = Command::SetCoordinator(commands::SetCoordinator {
         id,
@@ -357,10 +363,10 @@ pub async fn set_leader(
         return Err(ApiError::new(
             http::StatusCode::CONFLICT,
             "conflict",
-            format!("coordinator {to} cannot lead now"),
+            format!("cannot transfer leadership to coordinator {to}"),
         )
-        .allowed("one that votes and is heard")
-        .hint("see them with: platform cluster status"));
+        .allowed("a reachable voter")
+        .hint("list the coordinators with: platform cluster status"));
     }
     app.driver.transfer_leader(to)?;
     membership(&app).await
@@ -400,12 +406,10 @@ pub async fn remove(
         return Err(ApiError::new(
             http::StatusCode::CONFLICT,
             "conflict",
-            format!(
-                "without coordinator {id} only {reachable} of {voters} could agree on anything"
-            ),
+            format!("removing coordinator {id} would lose quorum: only {reachable} of {voters} remaining voters are reachable"),
         )
-        .allowed("a coordinator without which a majority is heard")
-        .hint("bring another one back, or add one, first"));
+        .allowed("a removal that leaves a majority of voters reachable")
+        .hint("first restart another coordinator, or add one"));
     }
     if !query.force {
         Box::pin(storage::check_removal(&app, &status, id)).await?;
@@ -413,7 +417,7 @@ pub async fn remove(
     if query.dry_run {
         return match addresses(&app).contains_key(&id) {
             true => membership(&app).await,
-            false => Err(ApiError::not_found(format!("there is no coordinator {id}"))),
+            false => Err(ApiError::not_found(format!("coordinator {id} not found"))),
         };
     }
     app.propose(

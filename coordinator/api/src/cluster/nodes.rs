@@ -95,7 +95,7 @@ impl NodeOperation {
     /// The device that the request names.
     fn device(&self) -> Result<DeviceId, ApiError> {
         let text = self.request.device.as_ref().ok_or_else(|| {
-            ApiError::invalid("no device is named").allowed("its index on the node, or its id")
+            ApiError::invalid("a device is required").allowed("its index on the node, or its id")
         })?;
         self.call.app.driver.read(|state| {
             let found = state.nodes().get(&self.name);

@@ -74,7 +74,7 @@ fn channel_key(
             ChannelOwner::User(UserName::new(user)?, TenantName::new(tenant)?)
         }
         Some((other, None)) => {
-            return Err(ApiError::invalid(format!("owner {other:?} is not valid"))
+            return Err(ApiError::invalid(format!("invalid owner {other:?}"))
                 .allowed("team, or a user with their tenant, such as ana@nlp"));
         }
     };
@@ -123,7 +123,7 @@ fn topics(names: &[String], owner: &ChannelOwner) -> Result<Vec<Topic>, ApiError
     let known = Topic::ALL.map(Topic::as_str);
     if let Some(unknown) = names.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(
-            ApiError::invalid(format!("topic {unknown:?} is not known")).allowed(known.join(", "))
+            ApiError::invalid(format!("unknown topic {unknown:?}")).allowed(known.join(", "))
         );
     }
     let opt_in = match owner {
@@ -307,10 +307,8 @@ pub async fn set_mail_server(
     call.identity.require(Role::PlatformAdmin)?;
     let password = request.password.filter(|password| !password.is_empty());
     if request.user.is_some() != password.is_some() {
-        return Err(
-            ApiError::invalid("the login at the mail server lacks its user or password")
-                .allowed("both, or neither"),
-        );
+        return Err(ApiError::invalid("incomplete mail server credentials")
+            .allowed("both a user and a password, or neither"));
     }
     let default_port = match request.security.as_str() {
         "starttls" => 587,

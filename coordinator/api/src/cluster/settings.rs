@@ -103,7 +103,7 @@ pub async fn set_tenant(
     let parent = match (request.parent.as_deref(), request.top) {
         (Some(_), true) => {
             return Err(ApiError::invalid(
-                "a tenant cannot be at the top and under another at once",
+                "a tenant cannot be top-level and also have a parent",
             ));
         }
         (Some(parent), false) => ParentChange::Under(TenantName::new(parent)?),
@@ -160,10 +160,8 @@ async fn set_exception(
     identity.require(Role::PlatformAdmin)?;
     let tenant = TenantName::new(&tenant)?;
     let exception = Exception::parse(&exception).ok_or_else(|| {
-        ApiError::invalid(format!(
-            "{exception:?} is no exception that a tenant may have"
-        ))
-        .allowed(Exception::ALL.map(Exception::as_str).join(", "))
+        ApiError::invalid(format!("unknown exception {exception:?}"))
+            .allowed(Exception::ALL.map(Exception::as_str).join(", "))
     })?;
     let command = Command::SetException(commands::SetException {
         tenant: tenant.clone(),
@@ -222,7 +220,7 @@ pub async fn set_quota(
             forecast::preempted_by(copy, now_us, &Command::SetQuota(change))
         })
         .await
-        .map_err(|_| ApiError::unavailable("the trial of the change did not end well"))?;
+        .map_err(|_| ApiError::unavailable("failed to simulate the quota change"))?;
         let preempts = app.driver.read(|state| {
             preempts
                 .into_iter()

@@ -15,12 +15,12 @@ pub fn budget_from_http(name: &str, request: BudgetRequest) -> Result<Budget, Ap
         },
         _ => {
             return Err(ApiError::invalid(
-                "a budget is of one tenant or of one cost tag",
+                "a budget needs either a tenant or a cost tag, but not both",
             ));
         }
     };
     let period = BudgetPeriod::parse(&request.period).ok_or_else(|| {
-        ApiError::invalid(format!("period {:?} is not known", request.period))
+        ApiError::invalid(format!("unknown period {:?}", request.period))
             .allowed("week, month, quarter, once")
     })?;
     Ok(Budget {

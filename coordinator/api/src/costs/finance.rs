@@ -80,7 +80,7 @@ fn require_price_history(state: &Replicated) -> Result<(), ApiError> {
     if state.rules() >= PEOPLE_LEVEL {
         return Ok(());
     }
-    let message = "prices and devices are recorded only when all coordinators have this release";
+    let message = "price and device history is unavailable until all coordinators are upgraded";
     let rejection = Rejection::new(RejectionKind::Conflict, message);
     Err(rejection
         .hint("see their versions with: platform cluster status")
@@ -110,7 +110,7 @@ pub async fn export(
         None | Some("focus") => focus_csv,
         Some("focus-parquet") => focus_parquet,
         Some(other) => {
-            let unknown = ApiError::invalid(format!("format {other:?} is not known"));
+            let unknown = ApiError::invalid(format!("unknown format {other:?}"));
             return Err(unknown.allowed("focus, focus-parquet"));
         }
     };
@@ -126,7 +126,7 @@ pub async fn export(
             format!("the database lacks {records} records, so the cost of {month} may be too low");
         let rejection = Rejection::new(RejectionKind::Conflict, message);
         return Err(rejection
-            .hint("export what there is with: --allow-incomplete")
+            .hint("export anyway with: --allow-incomplete")
             .into());
     }
     let file = run_blocking(move || write(&statement)).await?;
@@ -171,7 +171,7 @@ async fn load_statement(
     current_rules: Option<bool>,
 ) -> Result<Statement, ApiError> {
     let date = parse_month(month).ok_or_else(|| {
-        ApiError::invalid(format!("{month:?} is not a month"))
+        ApiError::invalid(format!("invalid month {month:?}"))
             .allowed("year and month, as in 2026-11")
     })?;
     let tenants = identity.visible_tenants();

@@ -119,7 +119,11 @@ mod tests {
             due_rows(301, &[(this, "ben", 300), (next, "ben", 2)]),
             [ben(this, 300), ben(next, 2)]
         );
-        assert_eq!(due_rows(900, &[(this, "ben", 300)]), [], "it stands still");
+        assert_eq!(
+            due_rows(900, &[(this, "ben", 300)]),
+            [],
+            "an unchanged counter must not be recorded again"
+        );
     }
 
     #[test]

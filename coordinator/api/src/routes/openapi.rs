@@ -16,11 +16,11 @@ Every operation names the lowest role that may call it. The roles are `viewer`, 
 `platform-admin`, and each may do what the ones before it may. Administrators of a tenant also administer the tenants \
 below it.
 
-The name of a field tells its unit. Fields that end with `_us` are microseconds, and as a time microseconds since the \
+A field's suffix gives its unit. Fields that end with `_us` are microseconds, and as a time microseconds since the \
 Unix epoch. `_ms` stands for milliseconds, `_mib` for MiB, `_milli` for thousandths (1500 are one and a half GPUs), \
 `_micro` for millionths of the currency.
 
-Requests with unknown fields are refused, so that a misspelt one is not ignored. Responses get new fields in later \
+Requests with unknown fields are rejected, so that a misspelt one is not ignored. Responses get new fields in later \
 versions: ignore those that you do not know. A field without a value is left out.
 
 To repeat a request safely, send the same `Idempotency-Key` within 24 hours: the change is made once, and the response \
@@ -63,7 +63,7 @@ pub fn document(operations: impl IntoIterator<Item = (Operation, Describe)>) -> 
     let mut components = json!({
         "schemas": schemas,
         "responses": {"Error": {
-            "description": "The request was refused or has failed.",
+            "description": "The request was rejected or failed.",
             "content": {"application/json": {"schema": error}},
         }},
         "securitySchemes": {
@@ -183,12 +183,22 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         "array" => "Id of the array, for example `array-17`.",
         "model" => "Name of the model.",
         "version" => "Version of the model.",
-        "change" => return ("What to do.", crate::serving::deployments::CHANGES.to_vec()),
+        "change" => {
+            return (
+                "Change to apply.",
+                crate::serving::deployments::CHANGES.to_vec(),
+            );
+        }
         "schedule" => "Name of the schedule.",
         "channel" => "Name of the channel.",
-        "action" => return ("What to do.", crate::runs::schedules::ACTIONS.to_vec()),
+        "action" => {
+            return (
+                "Action to perform.",
+                crate::runs::schedules::ACTIONS.to_vec(),
+            );
+        }
         "node" => "Name of the node.",
-        "request" => "Number of the request for help.",
+        "request" => "Number of the help request.",
         "event" => "Number of the event in the calendar.",
         "user" => "Name of the user.",
         "tenant" => "Name of the tenant.",

@@ -21,7 +21,7 @@ pub fn reference() -> String {
     let schemas = &document["components"]["schemas"];
     let mut written = BTreeSet::new();
     page.push_str(
-        "\n## Errors\n\nEvery operation can answer with status 4xx or 5xx and this body.\n",
+        "\n## Errors\n\nEvery operation can respond with status 4xx or 5xx and this body.\n",
     );
     add_types(
         &mut page,

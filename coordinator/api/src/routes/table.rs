@@ -88,11 +88,11 @@ pub fn authenticated_routes() -> Routes {
         /// List the cache candidates for a step
         list_cache_candidates = GET "/v1/pipelines/{run}/cache", Tenant(Viewer) => pipelines::cache_candidates;
         /// Get the run of a step
-        /// It is a run of the tenant with the same key that has succeeded or is under way, or else a new one. Steps that
+        /// Reuses a successful or active run of the tenant with the same key, or else submits a new one. Steps that
         /// no other pipeline waits for are cancelled when the pipeline's run ends.
         submit_step = POST "/v1/pipelines/{run}/steps", OwnRun => pipelines::submit_step;
-        /// Wait for the end of steps
-        /// The response waits up to 10 seconds for the first of them.
+        /// Wait for steps to finish
+        /// Blocks for up to 10 seconds, until the first step finishes.
         wait_for_steps = GET "/v1/pipelines/{run}/ended", Tenant(Viewer) => pipelines::ended;
         /// Record what became of a model that the pipeline deployed
         decide_model = POST "/v1/pipelines/{run}/decisions", OwnRun => pipelines::decide;
@@ -103,7 +103,7 @@ pub fn authenticated_routes() -> Routes {
         /// Show a schedule
         show_schedule = GET "/v1/schedules/{schedule}", Tenant(Viewer) => schedules::show;
         /// Create a schedule, or replace its run and triggers
-        /// The caller becomes its owner, and a pause ends.
+        /// The caller becomes its owner, and a paused schedule resumes.
         set_schedule = PUT "/v1/schedules/{schedule}", Owner => schedules::set;
         /// Pause, resume, start or take over a schedule
         /// Only administrators of the tenant can take one over.
@@ -124,7 +124,7 @@ pub fn authenticated_routes() -> Routes {
         /// Remove a channel, with what it has not delivered
         remove_channel = DELETE "/v1/notifications/channels/{channel}", Anyone(Viewer) => notifications::remove;
         /// Send a test message
-        /// It does not wait in the channel's queue, and is tried once.
+        /// The message bypasses the channel's queue and is not retried.
         test_channel = POST "/v1/notifications/channels/{channel}/test", Anyone(Viewer) => notifications::test;
         /// Show the mail server and the allowed inner networks
         show_notification_settings = GET "/v1/notifications/settings", Anyone(PlatformAdmin)
@@ -176,7 +176,7 @@ pub fn authenticated_routes() -> Routes {
         show_time_zone = GET "/v1/time-zone", Anyone(Viewer) => finance::time_zone;
         /// Report how much GPU time is used by runs, and how much by other processes
         report_adoption = GET "/v1/adoption", Anyone(PlatformAdmin) => adoption::adoption;
-        /// Report the five figures of adoption for a week or a quarter
+        /// Report the five adoption metrics for a week or a quarter
         /// Only platform administrators get names of people, and the report of a quarter.
         report_adoption_figures = GET "/v1/adoption/report", Anyone(Viewer) => adoption_report::report;
         /// List the manual entries of the adoption report
@@ -252,8 +252,8 @@ pub fn authenticated_routes() -> Routes {
         show_policy = GET "/v1/policy", Anyone(Viewer) => settings::policy;
         /// Replace the policy
         set_policy = PUT "/v1/policy", Anyone(PlatformAdmin) => settings::set_policy;
-        /// Set the sign-on provider and the mapping of its groups, or turn sign-on off
-        /// The mapping applies at once to everybody who has signed on.
+        /// Configure the SSO provider and group mapping, or disable SSO
+        /// The mapping applies immediately to all existing accounts.
         set_sign_on = PUT "/v1/policy/sign-on", Anyone(PlatformAdmin) => sso::set;
         /// Try a policy on past submissions
         test_policy = POST "/v1/policy/test", Anyone(PlatformAdmin) => settings::test_policy;
@@ -266,7 +266,7 @@ pub fn authenticated_routes() -> Routes {
         /// Create a code that begins a session of the console in a browser
         create_session_code = POST "/v1/session/codes", Anyone(Viewer) => sessions::create_code;
         /// Invite people to a tenant
-        /// Each newcomer gets an access token of their own, with the role `member`.
+        /// Each invitee gets an access token of their own, with the role `member`.
         create_invitation = POST "/v1/invitations", Anyone(TenantAdmin) => invitations::create;
         /// List access tokens
         /// Users see their own tokens, tenant administrators those of their tenants, platform administrators all.
@@ -281,7 +281,7 @@ pub fn authenticated_routes() -> Routes {
         renew_token = POST "/v1/tokens/{token}/renew", Owner => tokens::renew_token;
         /// Revoke an access token
         revoke_token = DELETE "/v1/tokens/{token}", Owner => tokens::revoke_token;
-        /// End all access of a person
+        /// Revoke all of a user's access
         /// Revokes their tokens, sessions and invitations, pauses their schedules and removes their notification channels.
         revoke_access = DELETE "/v1/people/{user}/access", Tenant(TenantAdmin) => offboarding::revoke;
         /// List the people who have signed on through the provider
@@ -324,12 +324,12 @@ pub fn authenticated_routes() -> Routes {
         /// The response lists the events that are left.
         remove_calendar_event = DELETE "/v1/calendar/{event}", Anyone(PlatformAdmin) => calendar::remove;
         /// Get the event to announce to the caller
-        /// For a week after a response with an event, the responses for that place have none.
+        /// Returns an event at most once a week for each `place`.
         take_calendar_notice = POST "/v1/calendar/notice", Anyone(Viewer) => calendar::notice;
         /// Report what got in people's way, by cause
         report_friction = GET "/v1/friction", Anyone(PlatformAdmin) => friction::report;
-        /// Count events of friction of the caller
-        /// The command line sends them. While counting is off they are dropped.
+        /// Record the caller's friction events
+        /// Sent by the CLI. Events are dropped while collection is disabled.
         add_friction = POST "/v1/friction", Anyone(Viewer) => friction::add;
         /// Switch the counting of friction on or off
         switch_friction = PUT "/v1/friction/counting", Anyone(PlatformAdmin) => friction::set_enabled;
@@ -369,11 +369,11 @@ pub fn authenticated_routes() -> Routes {
         revoke_agent = DELETE "/v1/cluster/agents/{node}", Anyone(PlatformAdmin) => members::revoke;
 
         "Gateways":
-        /// Read where the requests to models go
+        /// Read the routing table
         /// With `after`, the response waits up to 20 seconds for a newer table.
         read_routes = GET paths::ROUTES, Gateways => gateways::routes;
-        /// Ask how a replica ended that broke a connection
-        /// The response waits up to 2 seconds for the end.
+        /// Show how a replica exited, after a broken connection
+        /// Blocks for up to 2 seconds, until the replica has exited.
         show_replica_end = GET "/v1/routes/replicas/{replica}", Gateways => gateways::replica_end;
         /// Report served requests
         report_traffic = POST paths::TRAFFIC, Gateways => gateways::traffic;
@@ -387,8 +387,8 @@ pub fn blob_routes() -> Routes {
     routes! {
         "Files":
         /// Download a blob
-        /// A tenant can read the blobs that it has uploaded, and those of runs and models that it may see. HEAD tells
-        /// whether there is one, and its size.
+        /// A tenant can read the blobs that it has uploaded, and those of runs and models that it may see. HEAD returns
+        /// whether the blob exists, and its size.
         read_blob = GET "/v1/blobs/{sha256}", Tenant(Viewer) => blobs::get;
         /// Upload a blob: a packed project folder, a file of a run or of a model
         /// At most 64 GiB. Uploading it again is harmless.
@@ -401,7 +401,7 @@ pub fn exec_routes() -> Routes {
     routes! {
         "Runs":
         /// Execute a program in a live run, or reach one of its ports
-        /// `platform exec` uses it. Request and response are streams of protocol buffers at the same time.
+        /// `platform exec` uses it. The request and response form a bidirectional protobuf stream.
         enter_run = POST "/v1/runs/{run}/enter", Owner => exec::exec;
     }
 }
@@ -432,8 +432,8 @@ pub fn tokenless_routes() -> Routes {
         "Users and audit":
         /// Accept an invitation, and get an access token
         accept_invitation = POST "/v1/invitations/accept", Open => invitations::accept;
-        /// Begin a session of the console, by a token or a code
-        /// The response sets a cookie that is then as good as the token. Requests other than GET need the header
+        /// Start a console session with a token or a code
+        /// The response sets a cookie that is equivalent to the token. Requests other than GET need the header
         /// `X-Platform-Console`, too.
         begin_session = POST "/v1/session", Open => sessions::begin;
         /// End the session of the console
@@ -444,8 +444,8 @@ pub fn tokenless_routes() -> Routes {
         start_sign_on = GET logins::START_PATH, Open => logins::start;
         /// Receive a browser that comes back from the provider
         return_from_sign_on = GET SSO_CALLBACK_PATH, Open => logins::callback;
-        /// Begin the login of a program, by a browser or a device code
-        /// With `port`, the browser comes to `http://127.0.0.1:PORT/sign-on` when the person has logged in.
+        /// Start a client login with a browser or a device code
+        /// With `port`, the browser is redirected to `http://127.0.0.1:PORT/sign-on` when the person has logged in.
         begin_login = POST "/v1/sign-on/logins", Open => logins::begin;
         /// Complete the login of a program, and get an access token
         complete_login = POST "/v1/sign-on/tokens", Open => logins::complete;

@@ -76,7 +76,7 @@ pub async fn replay(
 ) -> Result<Json<DecisionReplay>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let Some(stored) = app.tracking.decision(id).await? else {
-        let unknown = ApiError::not_found(format!("decision {id} is not kept"))
+        let unknown = ApiError::not_found(format!("decision {id} not found"))
             .hint("see the newest with: platform decisions list");
         return Err(app.with_gap_hint(unknown).await);
     };
@@ -87,17 +87,17 @@ pub async fn replay(
             first_index: kept_from,
         } => {
             return Err(ApiError::not_found(format!(
-                "decision {id} was made at log index {}, and the log is kept from {kept_from}",
+                "decision {id} was made at log index {}, but the log is compacted up to {kept_from}",
                 stored.decision.index
             ))
-            .hint("what was decided since the newest snapshot can be replayed: platform decisions list"));
+            .hint("only decisions since the latest snapshot can be replayed: platform decisions list"));
         }
     };
     let decision = stored.decision.clone();
     let replayed =
         tokio::task::spawn_blocking(move || replay_decision(&state, next.as_deref(), &decision))
             .await
-            .map_err(|_| ApiError::internal("the replay did not end well"))?;
+            .map_err(|_| ApiError::internal("failed to replay the decision"))?;
     Ok(Json(DecisionReplay {
         decision: decision_view(&stored),
         same: replayed.is_ok(),

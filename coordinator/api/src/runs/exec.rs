@@ -45,8 +45,10 @@ pub async fn exec(
     let first_frame =
         tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.next::<VisitRequest>()).await;
     let Ok(Ok(Some(mut request))) = first_frame else {
-        return Err(ApiError::invalid("the body does not say what is wanted")
-            .allowed("a VisitRequest behind its length, as `platform exec` sends it"));
+        return Err(
+            ApiError::invalid("the body does not start with an exec request")
+                .allowed("a length-prefixed VisitRequest, as sent by `platform exec`"),
+        );
     };
     let rank = request.key.map_or(0, |key| key.member);
     let purpose = purpose(&request)?;
@@ -65,23 +67,22 @@ pub async fn exec(
         let node = attempt.members.get(rank as usize)?.node.clone();
         Some((key, node))
     });
-    let (key, node) = located.ok_or_else(|| ApiError::not_found(format!("{id} is gone")))?;
+    let (key, node) = located.ok_or_else(|| ApiError::not_found(format!("{id} not found")))?;
     request.request = secrets::random_u64()?;
     let opened = app
         .exec_sessions
         .open(&app.agent_sessions, &node, key, request)
         .await;
     let session = opened.ok_or_else(|| {
-        ApiError::unavailable(format!("node {node} does not answer")).hint(format!(
-            "see what is wrong with: platform nodes show {node}"
-        ))
+        ApiError::unavailable(format!("node {node} is not responding"))
+            .hint(format!("check the node with: platform nodes show {node}"))
     })?;
     let body = BodySender::body(MAX_BUFFERED_FRAMES, move |lines| async move {
         let result = tokio::select! {
             result = relay(&mut incoming, session, &lines) => result,
             () = token_invalidated(app, identity) => {
                 let rejection = Outward {
-                    part: Some(Answer::Refusal("your token holds no more".to_owned())),
+                    part: Some(Answer::Refusal("your token has expired or was revoked".to_owned())),
                     ..Outward::default()
                 };
                 lines.send(encode(&rejection)).await;
@@ -143,10 +144,8 @@ fn purpose(request: &VisitRequest) -> Result<String, ApiError> {
     }
     match u16::try_from(request.port) {
         Ok(port) if port > 0 => Ok(format!("port {port}")),
-        _ => Err(
-            ApiError::invalid(format!("there is no port {}", request.port))
-                .allowed("a command, or a port from 1 to 65535"),
-        ),
+        _ => Err(ApiError::invalid(format!("invalid port {}", request.port))
+            .allowed("a command, or a port from 1 to 65535")),
     }
 }
 

@@ -82,10 +82,10 @@ impl App {
     ) -> Result<(), ApiError> {
         match &spec.source_sha256 {
             Some(sha256) if !self.may_submit(identity, sha256).await? => {
-                let message = format!("the package {sha256} is not stored");
+                let message = format!("the package {sha256} has not been uploaded");
                 Err(
                     ApiError::new(axum::http::StatusCode::CONFLICT, "conflict", message)
-                        .hint(format!("store it first: PUT /v1/blobs/{sha256}")),
+                        .hint(format!("upload it first: PUT /v1/blobs/{sha256}")),
                 )
             }
             _ => Ok(()),
@@ -309,7 +309,7 @@ pub async fn list(
     let array = query.array.as_deref().map(params::array_id).transpose()?;
     let tag = query.tag.as_deref().map(|text| {
         text.split_once('=').ok_or_else(|| {
-            ApiError::invalid(format!("tag filter {text:?} is not valid")).allowed("KEY=VALUE")
+            ApiError::invalid(format!("invalid tag filter {text:?}")).allowed("KEY=VALUE")
         })
     });
     let tag = tag.transpose()?;
@@ -319,9 +319,7 @@ pub async fn list(
     };
     // List the runs even if the tracking store is unavailable.
     let notice = tracked.as_ref().err().map(|error| {
-        format!(
-            "found by the tags of their submission alone, not by those that scripts set: {error}"
-        )
+        format!("only submission tags were searched; tags set by scripts are unavailable: {error}")
     });
     let tracked = tracked.unwrap_or_default();
     let tracked = tracked
@@ -511,9 +509,9 @@ pub fn explain_priority(spec: &WorkloadSpec) -> Option<String> {
         None => format!("its priority is {}", spec.priority),
     };
     let effect = if spec.never_preempts {
-        "it goes before lower ones of its tenant and stops none of them"
+        "it is scheduled before the tenant's lower-priority runs, but never preempts them"
     } else {
-        "it goes before lower ones of its tenant, and may stop them"
+        "it is scheduled before the tenant's lower-priority runs, and may preempt them"
     };
     (spec.priority != 0 || class.is_some_and(|class| class != "normal"))
         .then(|| format!("{priority}: {effect}"))

@@ -48,7 +48,7 @@ pub async fn logs(
                     .allowed(format!("1 to {}", run.attempts.len())))
             }
             _ if query.member.is_some_and(|member| member >= run.spec.nodes) => Err(
-                ApiError::not_found(format!("{id} has no member {}", query.member.unwrap_or(0)))
+                ApiError::not_found(format!("{id} has no rank {}", query.member.unwrap_or(0)))
                     .allowed(format!("0 to {}", run.spec.nodes - 1)),
             ),
             _ => Ok(identity.owns(&run.user, run.submitter_tenant())),
@@ -271,7 +271,7 @@ impl LogStreamer<'_> {
                 () = self.chunks.closed() => return NodeReadOutcome::ClientDisconnected,
             };
             let Some(chunk) = chunk else {
-                return NodeReadOutcome::Unavailable(format!("node {node} broke off"));
+                return NodeReadOutcome::Unavailable(format!("node {node} closed the log stream"));
             };
             if !chunk.error.is_empty() {
                 return if chunk.absent {
@@ -283,7 +283,7 @@ impl LogStreamer<'_> {
             // An agent must answer from the requested offset: anything else would repeat or skip bytes.
             if !chunk.content.is_empty() && chunk.offset != self.offset {
                 return NodeReadOutcome::Unavailable(format!(
-                    "node {node} answered from offset {}",
+                    "node {node} sent a log chunk at unexpected offset {}",
                     chunk.offset
                 ));
             }

@@ -33,10 +33,10 @@ fn require_run_token(identity: &Identity, run: &str) -> Result<RunId, ApiError> 
     if identity.run() == Some(id) {
         return Ok(id);
     }
-    Err(ApiError::forbidden(format!(
-        "only {id} itself may do this, with the token of its run"
-    ))
-    .hint("start a pipeline with: platform pipelines run FILE"))
+    Err(
+        ApiError::forbidden(format!("this operation requires the run token of {id}"))
+            .hint("start a pipeline with: platform pipelines run FILE"),
+    )
 }
 
 fn visible_pipeline<'a>(
@@ -47,7 +47,7 @@ fn visible_pipeline<'a>(
     let run = visible_run(state, identity, id)?;
     let pipeline = state.pipelines().runs.get(&id).ok_or_else(|| {
         ApiError::not_found(format!("{id} is not a pipeline"))
-            .hint("see them with: platform pipelines list")
+            .hint("list pipelines with: platform pipelines list")
     })?;
     Ok((run, pipeline))
 }
@@ -325,7 +325,7 @@ fn finished_steps(
         for step in among {
             let used = pipeline.steps.get(step);
             let used =
-                used.ok_or_else(|| ApiError::invalid(format!("{step} is no step of {id}")))?;
+                used.ok_or_else(|| ApiError::invalid(format!("{step} is not a step of {id}")))?;
             let is_over = !state.live().contains(step);
             if is_over
                 && !pending_uploads::is_uploading(app, state, visible_run(state, identity, *step)?)
@@ -356,7 +356,8 @@ pub async fn decide(
     app.driver.read(|state| {
         let mut decisions = visible_pipeline(state, &identity, id)?.1.decisions.iter();
         let decision = decisions.find(|one| one.model == model && one.version == version);
-        let decision = decision.ok_or_else(|| ApiError::internal("the decision was not kept"))?;
+        let decision =
+            decision.ok_or_else(|| ApiError::internal("the decision was not recorded"))?;
         Ok(Json(decision_view(decision)))
     })
 }

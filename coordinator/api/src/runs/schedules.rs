@@ -194,7 +194,7 @@ pub async fn set(
             .is_none()
     {
         return Err(ApiError::invalid(format!(
-            "the time {:?} never comes",
+            "cron expression {:?} never fires",
             cron.expression
         )));
     }
@@ -249,7 +249,7 @@ pub async fn change(
         }
         other => {
             return Err(
-                ApiError::not_found(format!("{other:?} is nothing to do with a schedule"))
+                ApiError::not_found(format!("unknown schedule action {other:?}"))
                     .allowed(ACTIONS.join(", ")),
             );
         }

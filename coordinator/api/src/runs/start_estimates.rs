@@ -67,7 +67,7 @@ async fn run_blocking<T: Send + 'static>(
     let started = std::time::Instant::now();
     let estimate = tokio::task::spawn_blocking(simulate)
         .await
-        .map_err(|_| ApiError::unavailable("the look ahead did not end well"))?;
+        .map_err(|_| ApiError::unavailable("failed to estimate the start time"))?;
     let seconds = started.elapsed().as_secs_f64();
     metrics::histogram!("coordinator_start_estimate_seconds").record(seconds);
     // The released name, which dashboards may use.

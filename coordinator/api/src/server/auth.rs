@@ -43,7 +43,8 @@ impl FromRequestParts<App> for Call {
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, ApiError> {
         let identity = parts.extensions.get::<Identity>().cloned();
-        let identity = identity.ok_or_else(|| ApiError::internal("the route asks for no token"))?;
+        let identity = identity
+            .ok_or_else(|| ApiError::internal("the route has no authentication middleware"))?;
         let app = app.clone();
         Ok(Self { app, identity })
     }
@@ -204,12 +205,12 @@ pub async fn authenticate(
     };
     if identity.role == Role::Agent {
         return Err(ApiError::forbidden(
-            "an agent's token opens an agent's session and nothing else",
+            "an agent token can only be used to open an agent session",
         ));
     }
     if identity.role == Role::Invitation {
         return Err(ApiError::forbidden(
-            "an invitation is there to be accepted, and for nothing else",
+            "an invitation token can only be used to accept the invitation",
         )
         .hint("platform login LINK"));
     }
@@ -217,7 +218,7 @@ pub async fn authenticate(
     let is_gateway_path = path.starts_with(ROUTES) || path == TRAFFIC;
     if identity.role == Role::Gateway && !is_gateway_path {
         return Err(ApiError::forbidden(
-            "a gateway's token asks where requests go and tells of them, and nothing else",
+            "a gateway token can only be used to read routes and report traffic",
         ));
     }
     let mut invalidated = Box::pin(token_invalidated(app, identity.clone()));

@@ -182,17 +182,17 @@ impl From<TrackingError> for ApiError {
                 error.to_string(),
             ),
             TrackingError::Damaged(_) => {
-                tracing::error!(%error, "tracking store");
+                tracing::error!(%error, "tracking store is corrupt");
                 Self::internal(error.to_string())
             }
             other => {
-                tracing::error!(error = %other, "tracking store");
+                tracing::error!(error = %other, "tracking store request failed");
                 let next = match other {
-                    TrackingError::Unusable(_) => "its operator has to mend it",
+                    TrackingError::Unusable(_) => "an operator must repair the tracking store",
                     _ => "try again later",
                 };
                 Self::unavailable(other.to_string()).hint(format!(
-                    "runs go on, and what they record waits on their nodes; {next}"
+                    "runs continue, and their records are buffered on their nodes; {next}"
                 ))
             }
         }
@@ -211,7 +211,7 @@ impl From<BlobError> for ApiError {
             }
             BlobError::NotFound(_) | BlobError::Damaged { .. } => Self::not_found(message),
             BlobError::DiskFull | BlobError::Unavailable(_) => {
-                tracing::error!(error = message, "artifact store");
+                tracing::error!(error = message, "artifact store request failed");
                 Self::unavailable(message)
             }
         }

@@ -27,7 +27,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader that does not answer a ping within this is connected to anew.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
-const NO_LEADER: &str = "no coordinator leads";
+const NO_LEADER: &str = "the cluster has no leader";
 /// Between two questions to a leader that was elected just now.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
@@ -101,7 +101,7 @@ pub async fn route_to_leader(
                     forwarded = forward(forwarder, leader, &mut request) => forwarded,
                     // It may never answer: whoever asks again, by the same key, is led to its heir.
                     () = leader_changed(&mut role, leader), if needs_leader => {
-                        Err(format!("coordinator {leader} leads no more"))
+                        Err(format!("coordinator {leader} is no longer the leader"))
                     }
                 };
                 match forwarded {
@@ -169,7 +169,7 @@ async fn forward(
         .map_or("/", |path| path.as_str());
     let uri: Uri = format!("https://{address}{path}")
         .parse()
-        .map_err(|_| format!("{address}{path} is no address"))?;
+        .map_err(|_| format!("invalid URL {address}{path}"))?;
     let on_behalf_of = match subject(request.extensions().get(), request.headers()) {
         Some(subject) if matches!(subject.party, Party::Agent(_)) => Some(subject.to_string()),
         _ => None,
@@ -194,7 +194,7 @@ async fn forward(
     let response = client
         .request(forwarded)
         .await
-        .map_err(|error| format!("coordinator {leader} does not answer: {error}"))?;
+        .map_err(|error| format!("failed to reach coordinator {leader}: {error}"))?;
     Ok(response.map(Body::new))
 }
 
@@ -220,7 +220,9 @@ fn unavailable(request: &Request, reason: &str) -> Response {
         return tonic::Status::unavailable(reason).into_http();
     }
     let hint = match reason {
-        NO_LEADER => "see which coordinators are heard, and how to go on: platform cluster status",
+        NO_LEADER => {
+            "see which coordinators are reachable and how to recover: platform cluster status"
+        }
         _ => "try again with the same idempotency key",
     };
     let mut response = ApiError::unavailable(reason).hint(hint).into_response();

@@ -37,7 +37,7 @@ impl IdempotencyKey {
         };
         let text = value.to_str().unwrap_or("");
         if text.is_empty() || text.len() > MAX_KEY_BYTES {
-            return Err(ApiError::invalid("the idempotency key is not valid")
+            return Err(ApiError::invalid("invalid idempotency key")
                 .allowed(format!("1 to {MAX_KEY_BYTES} visible ASCII characters")));
         }
         Ok(Some(text.to_owned()))

@@ -135,7 +135,7 @@ async fn accept(
         };
         // Small answers must not wait for more to send.
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "no TCP_NODELAY");
+            tracing::debug!(%error, "failed to set TCP_NODELAY");
         }
         let auth_state = unauthenticated.admit();
         let Some(tls) = tls.clone() else {
@@ -171,7 +171,7 @@ async fn accept(
                     };
                     let _ = established.send((connection, caller)).await;
                 }
-                Err(error) => tracing::debug!(%error, "no handshake"),
+                Err(error) => tracing::debug!(%error, "TLS handshake failed"),
             }
         });
     }

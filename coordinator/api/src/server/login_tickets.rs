@@ -51,7 +51,7 @@ impl Ticket {
         client: &SsoClient,
         settings: &SignOnSettings,
     ) -> Result<String, ApiError> {
-        let text = serde_json::to_string(self).expect("text and numbers are JSON");
+        let text = serde_json::to_string(self).expect("tickets always serialize to JSON");
         Ok(
             BASE64_URL_SAFE_NO_PAD.encode(client.encrypt(
                 settings,
@@ -73,7 +73,7 @@ impl Ticket {
             .and_then(|encrypted| client.decrypt(settings, SsoSecretKind::Ticket, &encrypted));
         let ticket: Option<Self> = decrypted.and_then(|text| serde_json::from_str(&text).ok());
         let ticket = ticket.filter(|ticket| ticket.until_us > now_us);
-        ticket.ok_or_else(|| login_failed("this login was not begun here, or has expired"))
+        ticket.ok_or_else(|| login_failed("this login was not started here, or has expired"))
     }
 }
 

@@ -62,7 +62,7 @@ impl Argument for IdempotencyKey {
     fn describe(types: &mut OperationSchemas<'_>) {
         types.parameters.push(json!({
             "name": IDEMPOTENCY_KEY, "in": "header",
-            "description": "A random key of your choice. A request that is repeated with the same key is not done twice.",
+            "description": "A random key of your choice. Requests with the same key are applied only once.",
             "schema": {"type": "string", "minLength": 1, "maxLength": MAX_KEY_BYTES},
         }));
     }
@@ -131,14 +131,14 @@ impl<T: DescribeResponse> DescribeResponse for Result<T, ApiError> {
 impl<T: JsonSchema> DescribeResponse for Json<T> {
     fn describe(types: &mut OperationSchemas<'_>) {
         let content = json!({"application/json": {"schema": types.schema::<T>()}});
-        types.respond("200", "Done.", content);
+        types.respond("200", "Success.", content);
     }
 }
 
 impl<T: JsonSchema> DescribeResponse for JsonLines<T> {
     fn describe(types: &mut OperationSchemas<'_>) {
         let content = json!({NDJSON: {"schema": types.schema::<T>()}});
-        types.respond("200", "JSON objects, each on a line of its own.", content);
+        types.respond("200", "Newline-delimited JSON.", content);
     }
 }
 
@@ -163,7 +163,7 @@ impl DescribeResponse for &'static str {
 
 impl DescribeResponse for () {
     fn describe(types: &mut OperationSchemas<'_>) {
-        types.respond("200", "Done. The response has no body.", Value::Null);
+        types.respond("200", "Success, with no response body.", Value::Null);
     }
 }
 
@@ -171,7 +171,7 @@ impl DescribeResponse for () {
 impl DescribeResponse for StatusCode {
     fn describe(types: &mut OperationSchemas<'_>) {
         types.respond("201", "Stored.", Value::Null);
-        types.respond("200", "Stored before.", Value::Null);
+        types.respond("200", "Already stored.", Value::Null);
     }
 }
 
@@ -192,11 +192,7 @@ impl OperationSchemas<'_> {
 
     /// Adds the response that sends a browser on.
     pub(crate) fn redirect(&mut self) {
-        self.respond(
-            "303",
-            "The browser goes on to the address in `Location`.",
-            Value::Null,
-        );
+        self.respond("303", "Redirect to the URL in `Location`.", Value::Null);
     }
 
     pub fn respond(&mut self, status: &str, description: &str, content: Value) {

@@ -34,7 +34,7 @@ pub fn overrides_from_http(requested: DeploymentOverrides) -> Result<ServingOver
 
 fn parse_threshold(text: &str) -> Result<Threshold, ApiError> {
     let invalid = || {
-        ApiError::invalid(format!("{text:?} is no condition on a metric"))
+        ApiError::invalid(format!("invalid metric condition {text:?}"))
             .allowed("METRIC>=NUMBER or METRIC<=NUMBER, as in accuracy>=0.6, rmse<=3.5")
     };
     let (metric, at_least, bound) = match (text.split_once(">="), text.split_once("<=")) {
@@ -186,7 +186,7 @@ fn detail(state: &State, release: &Release) -> Option<String> {
         return release.failure.clone();
     }
     if is_asleep(release) {
-        return Some("sleeps, as nobody asked for it lately; the next request wakes it".to_owned());
+        return Some("scaled to zero while idle; the next request wakes it".to_owned());
     }
     let runs = match release.phase {
         ReleasePhase::Validating => release.validation.into_iter().collect(),
@@ -196,8 +196,8 @@ fn detail(state: &State, release: &Release) -> Option<String> {
     let Some(waiting) = runs.iter().find(|run| !state.is_replica_ready(**run)) else {
         return (release.phase == ReleasePhase::Promoting && !release.is_paused).then(|| {
             format!(
-                "until {MIN_REQUESTS} requests can be compared with production's; goes on where nobody asks for {NO_TRAFFIC_TIMEOUT_S} s, \
-                 and after {} min at the latest",
+                "until {MIN_REQUESTS} requests can be compared with production's; continues after \
+                 {NO_TRAFFIC_TIMEOUT_S} s without traffic, or after {} min at the latest",
                 MAX_DURATION_S / 60
             )
         });

@@ -247,7 +247,7 @@ pub async fn deploy(
             let mut release = planned_view(&admitted.spec, identity.user.as_str());
             let mut notes = admitted.warnings;
             let needs = admitted.needs_approval.iter();
-            notes.extend(needs.map(|reason| format!("a second person has to agree: {reason}")));
+            notes.extend(needs.map(|reason| format!("requires approval: {reason}")));
             release.detail = (!notes.is_empty()).then(|| notes.join("; "));
             Ok(Json(DeploymentView {
                 model: model.to_string(),
@@ -278,7 +278,8 @@ pub async fn find_model_version(
 ) -> Result<(RegisteredModel, ModelVersion), ApiError> {
     let Some(registered) = app.tracking.model(name).await? else {
         let unknown = ApiError::not_found(format!("model {name:?} is not registered")).hint(
-            "register it where you train: run.register_model(model, NAME); see what is with: platform models list",
+            "register it in your training script: run.register_model(model, NAME); list models with: \
+             platform models list",
         );
         return Err(app.with_gap_hint(unknown).await);
     };
@@ -294,7 +295,9 @@ pub async fn find_model_version(
         return Err(
             ApiError::not_found(format!("{name} has no version {}", version.unwrap_or(0)))
                 .allowed(format!("1 to {newest}"))
-                .hint(format!("see them with: platform models show {name}")),
+                .hint(format!(
+                    "list its versions with: platform models show {name}"
+                )),
         );
     };
     Ok((registered, version))
@@ -487,14 +490,15 @@ pub async fn change(
         "scale" => Command::Scale(commands::Scale {
             version: require_version()?,
             replicas: request.replicas.ok_or_else(|| {
-                ApiError::invalid("how many replicas is not said").allowed("replicas: 1 or more")
+                ApiError::invalid("the number of replicas is required")
+                    .allowed("replicas: 1 or more")
             })?,
             reason: request.reason,
             model,
         }),
         "shadow" => Command::Shadow(commands::Shadow {
             version: request.version.ok_or_else(|| {
-                ApiError::invalid("which version sees copies is not said")
+                ApiError::invalid("the version to receive shadow traffic is required")
                     .allowed("version: one that is staged")
             })?,
             percent: request.percent.unwrap_or(100),
@@ -529,10 +533,10 @@ pub async fn change(
             model,
         }),
         other => {
-            return Err(ApiError::not_found(format!(
-                "{other:?} is nothing to do with a deployment"
-            ))
-            .allowed(CHANGES.join(", ")));
+            return Err(
+                ApiError::not_found(format!("unknown deployment action {other:?}"))
+                    .allowed(CHANGES.join(", ")),
+            );
         }
     };
     app.driver.read(|state| {

@@ -136,7 +136,7 @@ pub async fn post_weekly(app: App) {
             Err(error) => {
                 tracing::warn!(
                     error = error.body.message,
-                    "the adoption report could not be posted; trying again"
+                    "failed to post the adoption report; will retry"
                 );
             }
         }

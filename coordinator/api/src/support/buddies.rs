@@ -47,7 +47,7 @@ fn existing_user(call: &Call, name: &str) -> Result<UserName, ApiError> {
         true => Ok(user),
         false => Err(
             ApiError::not_found(format!("no user {user} has access to the platform"))
-                .hint("see who has with: platform tokens list"),
+                .hint("list users with: platform tokens list"),
         ),
     }
 }

@@ -98,7 +98,7 @@ fn validate_entry(mut entry: CalendarEntry, zone: &TimeZone) -> Result<CalendarE
     match calendar::next_us(&entry, zone, coordinator_driver::now_us()) {
         Some(_) => Ok(entry),
         None => Err(ApiError::invalid(format!(
-            "the event of {} ({name}) would not take place any more",
+            "the event starting {} ({name}) has no future occurrence",
             entry.start
         ))
         .allowed("a start in the future, or a repetition whose last day is in the future")),

@@ -52,7 +52,7 @@ pub(crate) fn validate_text(
             "one line of plain text"
         };
         return Err(
-            ApiError::invalid(format!("the {field} holds control characters")).allowed(allowed),
+            ApiError::invalid(format!("the {field} contains control characters")).allowed(allowed),
         );
     }
     Ok(text.to_owned())

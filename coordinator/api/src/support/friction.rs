@@ -36,10 +36,8 @@ pub async fn add(
         );
     }
     if !events.iter().all(FrictionEvent::has_valid_command) {
-        return Err(
-            ApiError::invalid("the command of an event is not the name of a command")
-                .allowed("a name without arguments, such as: platform runs list"),
-        );
+        return Err(ApiError::invalid("an event has an invalid command name")
+            .allowed("a name without arguments, such as: platform runs list"));
     }
     // The client's clock is ahead. All events move alike, so that they stay apart and in order.
     let newest_us = events.iter().map(|event| event.at_us).max().unwrap_or(0);

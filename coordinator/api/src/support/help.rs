@@ -70,7 +70,7 @@ impl Call {
                 Ok(Err(error)) => (String::new(), Some(error.body.message)),
                 Err(_) => (
                     String::new(),
-                    Some(format!("it took longer than {} s", LOG_TIMEOUT.as_secs())),
+                    Some(format!("timed out after {} s", LOG_TIMEOUT.as_secs())),
                 ),
             };
         Ok(HelpRun {
@@ -180,10 +180,10 @@ pub async fn ask(
     let request = help_requests::store(&app.tracking, request, None).await?;
     if !is_own(identity, &request) {
         return Err(ApiError::internal(format!(
-            "the database has another request {}: it is newer than the state",
+            "help request {} already exists: the database is newer than the replicated state",
             request.id
         ))
-        .hint("ask again"));
+        .hint("try again"));
     }
     if request.asked_us == asked_us {
         app.count_friction(
@@ -277,7 +277,7 @@ pub async fn close(
     {
         let message = format!("request {id} was closed by {} already", other.by);
         return Err(ApiError::new(StatusCode::CONFLICT, "conflict", message)
-            .hint(format!("see how with: platform help show {id}")));
+            .hint(format!("see the answer with: platform help show {id}")));
     }
     if !is_own(&call.identity, &request) {
         let to = Audience::UserIn(

@@ -89,7 +89,7 @@ fn person_view(user: &UserName, entry: DirectoryEntry<'_>, state: &State) -> Per
 
 fn unknown_person(user: &UserName) -> ApiError {
     ApiError::not_found(format!("{user} is not in the directory"))
-        .hint("see who is with: platform people list")
+        .hint("list the directory with: platform people list")
 }
 
 /// GET /v1/people.
@@ -163,7 +163,7 @@ pub async fn remove(
             .remove(&user)
             .ok_or_else(|| unknown_person(&user))?;
         if forget && entry.listed.is_none() {
-            let message = format!("{user} was never imported, and only has a sign-on account");
+            let message = format!("{user} was never imported, and only has an SSO account");
             return Err(ApiError::not_found(message).hint(format!(
                 "to stop counting them: platform people remove {user}"
             )));

@@ -19,7 +19,7 @@ impl App {
     pub(crate) async fn with_gap_hint(&self, error: ApiError) -> ApiError {
         match self.missing_records(0).await {
             Ok(Some(missing)) if missing.other_coordinators => error.hint(
-                "it may be in the database of another coordinator: give all of them one, with --database",
+                "it may be in the database of another coordinator: configure a shared one with --database",
             ),
             Ok(Some(_)) => error.hint("it may have been lost: the database lacks older records"),
             _ => error,

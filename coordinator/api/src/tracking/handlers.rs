@@ -37,14 +37,14 @@ pub async fn append(
     identity.require(Role::Member)?;
     if query.writer.starts_with("agent-") {
         return Err(ApiError::forbidden(format!(
-            "writer {:?} is an agent's: what a node records itself is written by that node alone",
+            "writer {:?} is reserved for agents",
             query.writer
         ))
         .allowed("w- and 16 hexadecimal digits"));
     }
     if !is_workload_writer(&query.writer) {
         return Err(ApiError::invalid(format!(
-            "writer {:?} is not valid",
+            "invalid writer {:?}",
             query.writer.chars().take(80).collect::<String>()
         ))
         .allowed("w- and 16 hexadecimal digits"));
@@ -93,7 +93,9 @@ pub async fn append(
         .map(|result| serde_json::from_str::<RecordResult>(result))
         .collect::<Result<_, _>>()
         .map_err(|error| {
-            ApiError::internal(format!("the store's answer cannot be read: {error}"))
+            ApiError::internal(format!(
+                "failed to parse the tracking store's response: {error}"
+            ))
         })?;
     Ok(Json(JournalAnswer {
         watermark: outcome.watermark,
@@ -177,8 +179,8 @@ pub fn parse_cursor(text: &str) -> Result<(usize, i64), ApiError> {
         .split_once('.')
         .and_then(|(skip, newest)| Some((skip.parse().ok()?, newest.parse().ok()?)));
     cursor.ok_or_else(|| {
-        ApiError::invalid(format!("{text:?} is not the place of a page"))
-            .allowed("the one that the page before has named")
+        ApiError::invalid(format!("invalid page cursor {text:?}"))
+            .allowed("the cursor returned with the previous page")
     })
 }
 
@@ -229,7 +231,7 @@ pub async fn show(
     Path(tracked): Path<String>,
 ) -> Result<Json<TrackedRun>, ApiError> {
     let Some(run) = check_access(&app, &identity, &tracked).await? else {
-        let unknown = ApiError::not_found(format!("nothing is tracked of {tracked:?}"))
+        let unknown = ApiError::not_found(format!("no tracking data for {tracked:?}"))
             .hint("log from the script with: import engineersofai_platform as platform");
         return Err(app.with_gap_hint(unknown).await);
     };

@@ -16,7 +16,7 @@ pub fn check_tracked_name(tracked: &str) -> Result<(), ApiError> {
         Ok(())
     } else {
         Err(
-            ApiError::invalid(format!("tracked run {tracked:?} is not valid"))
+            ApiError::invalid(format!("invalid tracked run id {tracked:?}"))
                 .allowed("run-N, run-N.HEX, local-ID or dev-ID"),
         )
     }

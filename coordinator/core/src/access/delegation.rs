@@ -172,7 +172,7 @@ impl State {
             Rejection::refused(format!(
                 "{user} has created {count} valid tokens, which is the limit"
             ))
-            .hint("revoke those that are not in use: platform tokens list")
+            .hint("revoke unused tokens; find them with: platform tokens list")
         })
     }
 

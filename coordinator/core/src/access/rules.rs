@@ -14,7 +14,7 @@ impl State {
         {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("token {} exists already", token.id),
+                format!("token {} already exists", token.id),
             ));
         }
         let token = Token {
@@ -41,20 +41,24 @@ impl State {
         let invitation = invitation
             .filter(|one| self.rules() < INTEGRITY_LEVEL || self.is_valid(one, self.time_us));
         let Some(invitation) = invitation else {
-            return Err(
-                Rejection::new(RejectionKind::NotFound, "the invitation has ended")
-                    .hint("ask your team for a new one: platform invite"),
-            );
+            return Err(Rejection::new(
+                RejectionKind::NotFound,
+                "the invitation has expired or was revoked",
+            )
+            .hint("ask your team for a new one: platform invite"));
         };
         let is_taken =
             |known: &Token| known.user == token.user && known.tenant == invitation.tenant;
         if self.directory.has_name(&token.user) {
-            let taken = format!("{} signs on through the provider", token.user);
+            let taken = format!("user {} logs in through SSO", token.user);
             return Err(Rejection::new(RejectionKind::Conflict, taken)
                 .hint("choose another name with --user; if it is you: platform login"));
         }
         if self.tokens.values().any(is_taken) {
-            let taken = format!("{} has a user {} already", invitation.tenant, token.user);
+            let taken = format!(
+                "tenant {} already has a user named {}",
+                invitation.tenant, token.user
+            );
             return Err(Rejection::new(RejectionKind::Conflict, taken).hint(
                 "choose another name with --user; if it is you, ask an administrator for a token",
             ));

@@ -196,8 +196,9 @@ impl State {
             .is_some_and(ArrayProgress::is_finished)
         {
             return Err(
-                Rejection::new(RejectionKind::Conflict, format!("{id} has already ended"))
-                    .hint(format!("see how with: platform runs list --array {id}")),
+                Rejection::new(RejectionKind::Conflict, format!("{id} has already ended")).hint(
+                    format!("see the results with: platform runs list --array {id}"),
+                ),
             );
         }
         let cancellation = Cancellation {
@@ -315,7 +316,7 @@ impl State {
         let mut violations = self.array_violations();
         if fresh.derived.array_progress != self.derived.array_progress {
             violations.push(format!(
-                "{:?} counted, {:?} are",
+                "array progress is {:?}, expected {:?}",
                 self.derived.array_progress, fresh.derived.array_progress
             ));
         }
@@ -326,14 +327,14 @@ impl State {
         let mut violations = Vec::new();
         for (id, array) in &self.arrays {
             let Some(progress) = self.derived.array_progress.get(id) else {
-                violations.push(format!("{id} has no line"));
+                violations.push(format!("{id} has no progress entry"));
                 continue;
             };
             let limit = array.most_alive.unwrap_or(u32::MAX);
             let alive = self.active_elements(array).count();
             if progress.released > limit || alive > limit as usize {
                 violations.push(format!(
-                    "{id}: {} released and {alive} alive of {limit} at once",
+                    "{id}: {} released and {alive} active, but the limit is {limit}",
                     progress.released
                 ));
             }
@@ -341,11 +342,14 @@ impl State {
                 && progress.released < limit
                 && !self.array_awaits_dependencies(array);
             if held_needlessly {
-                violations.push(format!("{id}: {:?} are held for nothing", progress.held));
+                violations.push(format!(
+                    "{id}: {:?} are held although slots are free",
+                    progress.held
+                ));
             }
             for run in self.elements(array) {
                 if run.element.as_ref().map(|element| element.array) != Some(*id) {
-                    violations.push(format!("{} is no element of {id}", run.id));
+                    violations.push(format!("{} is not an element of {id}", run.id));
                 }
             }
         }

@@ -19,7 +19,7 @@ impl Record {
     /// Adds a value, unless it is absent or empty.
     #[must_use]
     pub fn with<T: Serialize + ?Sized>(self, name: &str, value: &T) -> Self {
-        let value = serde_json::to_string(value).expect("names, numbers and text are JSON");
+        let value = serde_json::to_string(value).expect("audit values serialize to JSON");
         self.with_json(name, &value)
     }
 
@@ -63,7 +63,7 @@ struct Change {
 pub(crate) fn changes<T: Serialize>(before: &T, after: &T) -> Record {
     let [mut before, after] = [before, after].map(|settings| {
         let mut leaves = BTreeMap::new();
-        let settings = serde_json::to_value(settings).expect("settings are JSON");
+        let settings = serde_json::to_value(settings).expect("settings serialize to JSON");
         collect_leaves(String::new(), settings, &mut leaves);
         leaves
     });

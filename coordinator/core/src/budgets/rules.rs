@@ -240,11 +240,11 @@ impl State {
         validation::check(requested, &self.tenants)?;
         let known = self.budgets.accounts.get(&requested.name);
         if known.is_none() && self.budgets.accounts.len() >= MAX_BUDGETS {
-            return Err(
-                Rejection::refused(format!("there are {MAX_BUDGETS} budgets already"))
-                    .allowed(format!("up to {MAX_BUDGETS}"))
-                    .hint("remove one with: platform budgets remove NAME"),
-            );
+            return Err(Rejection::refused(format!(
+                "the limit of {MAX_BUDGETS} budgets has been reached"
+            ))
+            .allowed(format!("up to {MAX_BUDGETS}"))
+            .hint("remove one with: platform budgets remove NAME"));
         }
         // What is counted once goes on counting from its first day when only the amount changes.
         let created_us = known

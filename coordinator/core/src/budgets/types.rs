@@ -492,7 +492,7 @@ mod tests {
             assert_eq!(
                 period.window(&Zone::default(), u64::MAX, 0).1,
                 None,
-                "no calendar, no end"
+                "periods beyond the calendar have no end"
             );
         }
     }
@@ -504,7 +504,8 @@ mod tests {
         assert_eq!(meter.next_event(&budget), None, "nothing is spent");
         // Seven for each microsecond: 80 % and the whole come at no round moment.
         meter.change_rate(1_000, 0, 7);
-        let warns_us = 1_000 + u64::try_from(budget.warning_charge().div_ceil(7)).expect("small");
+        let warns_us =
+            1_000 + u64::try_from(budget.warning_charge().div_ceil(7)).expect("fits in u64");
         assert_eq!(
             meter.next_event(&budget),
             Some((warns_us, BudgetEvent::Warning))
@@ -512,7 +513,8 @@ mod tests {
         assert!(meter.spent(warns_us) >= budget.warning_charge());
         assert!(meter.spent(warns_us - 1) < budget.warning_charge());
         meter.warned = true;
-        let reached_us = 1_000 + u64::try_from(budget.amount_charge().div_ceil(7)).expect("small");
+        let reached_us =
+            1_000 + u64::try_from(budget.amount_charge().div_ceil(7)).expect("fits in u64");
         assert_eq!(
             meter.next_event(&budget),
             Some((reached_us, BudgetEvent::Reached))
@@ -545,13 +547,13 @@ mod tests {
         assert_eq!(
             meter.forecast(&budget, 4 * DAY_US - 1).reached_us,
             None,
-            "it is spent"
+            "budget is already exhausted"
         );
         meter.change_rate(now_us, 1_000_000, 10);
         assert_eq!(
             meter.forecast(&budget, now_us).reached_us,
             None,
-            "not in this period"
+            "budget is not exhausted within the period"
         );
     }
 
@@ -567,7 +569,7 @@ mod tests {
         assert_eq!(
             meter.spent(end_us + 99),
             530,
-            "no period spends after its end"
+            "spending stops at the end of the period"
         );
         meter.begin_period(&budget, &Zone::default(), end_us + 5);
         assert_eq!(meter.period_start_us, end_us);

@@ -55,11 +55,11 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
             budget.amount_micro
         ))
         .allowed("more than 0 and at most 1000000000")
-        .hint("to give a tenant nothing, set its limit: platform quotas set"));
+        .hint("to block a tenant entirely, set its GPU limit: platform quotas set"));
     }
     if !(1..=100).contains(&budget.warn_at_percent) {
         return Err(Rejection::invalid(format!(
-            "a warning at {} % is out of range",
+            "warning threshold {} % is out of range",
             budget.warn_at_percent
         ))
         .allowed("1 to 100"));
@@ -105,7 +105,7 @@ pub fn rejection(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Pol
         describe_spending(budget, meter, now_us, policy)
     ));
     let raise = format!(
-        "have it raised: platform budgets set {name} --amount N; see what is spent: platform budgets show {name}"
+        "raise the budget: platform budgets set {name} --amount N; see its spending: platform budgets show {name}"
     );
     match meter.period_end_us {
         Some(end_us) => rejection
@@ -114,7 +114,9 @@ pub fn rejection(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Pol
                 "wait for the next {}, or {raise}",
                 budget.period.as_str()
             )),
-        None => rejection.allowed("no new run of it").hint(raise),
+        None => rejection
+            .allowed("no new runs under this budget")
+            .hint(raise),
     }
 }
 
@@ -124,7 +126,7 @@ pub fn warning(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Polic
         _ if meter.reached => String::new(),
         Some(at_us) if meter.period_end_us.is_none_or(|end_us| at_us <= end_us) => {
             format!(
-                "; at this rate it is spent on {}",
+                "; at this rate it runs out on {}",
                 policy.time_zone.text(at_us)
             )
         }

@@ -60,9 +60,9 @@ impl State {
         if !self.cluster.coordinators.is_empty() {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                "the cluster has coordinators already",
+                "the cluster already has coordinators",
             )
-            .hint("another joins with: platform coordinator join ADDRESS --token TOKEN"));
+            .hint("add a coordinator with: platform coordinator join ADDRESS --token TOKEN"));
         }
         check_address(address)?;
         self.admit_coordinator(1, address, feature_level, credential);
@@ -76,8 +76,10 @@ impl State {
         if token.expires_us <= self.time_us
             || token.expires_us > self.time_us + MAX_JOIN_TOKEN_TTL_US
         {
-            return Err(Rejection::invalid("the join token's time is out of range")
-                .allowed("1 s to 1 h from now"));
+            return Err(
+                Rejection::invalid("the join token's expiry is out of range")
+                    .allowed("1 s to 1 h from now"),
+            );
         }
         let now_us = self.time_us;
         let tokens = &mut self.cluster.join_tokens;
@@ -96,7 +98,7 @@ impl State {
     ) -> ApplyResult {
         let unknown = || {
             Rejection::refused("the join token is unknown, used or expired").hint(
-                "a platform engineer makes another with: platform cluster token --role coordinator|agent",
+                "ask a platform administrator for a new one: platform cluster token --role coordinator|agent",
             )
         };
         let token = self.cluster.join_tokens.get(hash).ok_or_else(unknown)?;
@@ -126,12 +128,12 @@ impl State {
                         format!("coordinator {id} has the address {address}"),
                     )
                     .hint(format!(
-                        "if it is gone for good: platform cluster remove {id}"
+                        "if that coordinator is permanently gone: platform cluster remove {id}"
                     )));
                 }
                 if feature_level < self.cluster.feature_level {
                     return Err(Rejection::refused(format!(
-                        "this program supports feature level {feature_level}, and the cluster is at {}",
+                        "this version supports feature level {feature_level}, but the cluster is at {}",
                         self.cluster.feature_level
                     ))
                     .hint("install the version that the other coordinators run"));

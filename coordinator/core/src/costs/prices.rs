@@ -98,11 +98,10 @@ impl State {
         let mut prices = policy.scheduled_prices.clone();
         prices.sort_unstable();
         if prices.len() > MAX_SCHEDULED_PRICES {
-            return Err(Rejection::invalid(format!(
-                "{} prices to come are too many",
-                prices.len()
-            ))
-            .allowed(format!("up to {MAX_SCHEDULED_PRICES}")));
+            return Err(
+                Rejection::invalid(format!("too many scheduled prices: {}", prices.len()))
+                    .allowed(format!("up to {MAX_SCHEDULED_PRICES}")),
+            );
         }
         for price in &prices {
             let model = &price.gpu_model;
@@ -117,11 +116,12 @@ impl State {
             }
             if price.from_us <= self.time_us {
                 return Err(Rejection::refused(format!(
-                    "the price of {model} cannot be in effect from {}: that has passed, and what was charged stays",
+                    "the price of {model} cannot take effect at {}: that is in the past, and past charges \
+                     are final",
                     policy.time_zone.text(price.from_us)
                 ))
-                .allowed(format!("a moment after {}", policy.time_zone.text(self.time_us)))
-                .hint("leave out --from to have it in effect at once"));
+                .allowed(format!("a time after {}", policy.time_zone.text(self.time_us)))
+                .hint("omit --from to apply the price immediately"));
             }
         }
         if let Some(pair) = prices.windows(2).find(|pair| {
@@ -132,7 +132,7 @@ impl State {
                 pair[0].gpu_model,
                 policy.time_zone.text(pair[0].from_us)
             ))
-            .allowed("one price for each model and moment"));
+            .allowed("one price per GPU model and start time"));
         }
         Ok(prices)
     }

@@ -19,12 +19,11 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
         (
             finance.cost_centres.len(),
             MAX_COST_CENTRE_RULES,
-            "rules for cost centres",
+            "cost centre rules",
         ),
     ] {
         ensure(count <= max, || {
-            Rejection::invalid(format!("{count} {what} are too many"))
-                .allowed(format!("up to {max}"))
+            Rejection::invalid(format!("too many {what}: {count}")).allowed(format!("up to {max}"))
         })?;
     }
     let check_tenant = |name: &str| {
@@ -40,7 +39,7 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
             Some(Selector::Priority(class)) => {
                 ensure(policy.priority_classes.contains_key(class), || {
                     Rejection::invalid(format!(
-                        "priority class {class:?} has a discount and does not exist"
+                        "priority class {class:?} has a discount but does not exist"
                     ))
                     .allowed(list(policy.priority_classes.keys().map(String::as_str)))
                     .hint(
@@ -84,7 +83,7 @@ pub fn check(policy: &Policy, tenants: &TenantTree) -> Result<(), Rejection> {
     ensure(
         finance.shared_cost != SharedCost::Even || !finance.cost_centres.is_empty(),
         || {
-            Rejection::invalid("shared cost is to be spread evenly, and there is no cost centre")
+            Rejection::invalid("cannot split shared cost evenly: there is no cost centre")
                 .hint("add one with: --cost-centre tenant:NAME=CENTRE")
         },
     )?;

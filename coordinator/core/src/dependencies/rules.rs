@@ -97,9 +97,9 @@ impl State {
     ) -> Result<(), Rejection> {
         if after.len() > MAX_DEPENDENCIES {
             return Err(
-                Rejection::invalid(format!("the run is to follow {} others", after.len()))
+                Rejection::invalid(format!("too many dependencies: {}", after.len()))
                     .allowed(format!("at most {MAX_DEPENDENCIES}"))
-                    .hint("put a run between that follows them, and let this one follow that"),
+                    .hint("group them under an intermediate run, and depend on that run"),
             );
         }
         for Dependency { before, condition } in after {
@@ -113,7 +113,7 @@ impl State {
                     RejectionKind::NotFound,
                     format!("{before} does not exist"),
                 )
-                .allowed(format!("what tenant {tenant} has submitted before"))
+                .allowed(format!("runs and arrays of tenant {tenant}"))
                 .hint("see the runs with: platform runs list"));
             }
             if self.dependency_status(*before).never_meets(*condition) {
@@ -122,10 +122,12 @@ impl State {
                     Submission::Array(array) => format!("platform runs list --array {array}"),
                 };
                 return Err(Rejection::refused(format!(
-                    "{before} {} already, so what follows its success can never start",
+                    "{before} {}, so a run that depends on its success can never start",
                     self.describe_failure(*before)
                 ))
-                .allowed(format!("what can still succeed, or {before}:any"))
+                .allowed(format!(
+                    "a dependency that can still succeed, or {before}:any"
+                ))
                 .hint(format!("see why with: {command}")));
             }
         }
@@ -258,7 +260,7 @@ impl State {
         let mut violations = self.dependency_violations();
         if fresh.derived.dependents != self.derived.dependents {
             violations.push(format!(
-                "{:?} filed, {:?} wait",
+                "dependent index is {:?}, expected {:?}",
                 self.derived.dependents, fresh.derived.dependents
             ));
         }
@@ -274,7 +276,10 @@ impl State {
                     Submission::Array(array) => array.first_run(),
                 };
                 if last >= run.id {
-                    violations.push(format!("{} follows {dependency}, which came later", run.id));
+                    violations.push(format!(
+                        "{} depends on {dependency}, which was submitted later",
+                        run.id
+                    ));
                 }
                 let unsatisfiable = self
                     .dependency_status(dependency.before)
@@ -282,14 +287,20 @@ impl State {
                 // An element that was told to stop has its grace.
                 let is_waiting = matches!(run.phase, RunPhase::Held | RunPhase::Queued);
                 if unsatisfiable && is_waiting {
-                    violations.push(format!("{} goes on, and {dependency} did not hold", run.id));
+                    violations.push(format!(
+                        "{} is still waiting, but {dependency} can never be met",
+                        run.id
+                    ));
                 }
             }
             let waits = self.unmet_dependencies(&run.spec).next().is_some();
             let held = run.phase == RunPhase::Held;
             let held_by_array = run.element.is_some() && held && !waits;
             if held != (waits && !run.is_ended()) && !held_by_array {
-                violations.push(format!("{}: held {held}, waits for others {waits}", run.id));
+                violations.push(format!(
+                    "{}: inconsistent hold: held={held}, unmet_dependencies={waits}",
+                    run.id
+                ));
             }
         }
         violations

@@ -42,7 +42,7 @@ impl State {
                 RejectionKind::Conflict,
                 format!("{} is served by tenant {owner}", request.model),
             )
-            .hint("register it under a name of your own"));
+            .hint("register the model under a different name"));
         }
         let release = known.and_then(|known| known.releases.get(&request.version));
         if let Some(release) = release.filter(|release| !release.phase.is_ended())
@@ -188,28 +188,28 @@ impl State {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
                 format!(
-                    "{name} awaits nobody's approval: it is {}",
+                    "{name} is not awaiting approval: it is {}",
                     release.phase.as_str()
                 ),
             )
-            .hint("see what does with: platform approvals list"));
+            .hint("see pending approvals with: platform approvals list"));
         };
         if approval.digest != reviewed_digest {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("{name} is not any more what was read: it was asked for anew"),
+                format!("{name} has changed since you reviewed it"),
             )
             .hint(format!(
-                "read it again with: platform approvals show {model}/v{version}"
+                "review it again with: platform approvals show {model}/v{version}"
             )));
         }
         if approval.expires_us <= time_us {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("nobody agreed to {name} in time"),
+                format!("the approval request for {name} has expired"),
             )
             .hint(format!(
-                "have {} ask again: platform deploy {model}",
+                "ask {} to deploy again: platform deploy {model}",
                 release.by
             )));
         }
@@ -226,11 +226,11 @@ impl State {
         };
         if is_requester || token_from_requester {
             return Err(Rejection::refused(format!(
-                "{} asked for {name}, and a second person has to agree",
+                "{} requested {name}, so a second person must approve it",
                 release.by
             ))
             .allowed(
-                "a tenant-admin who neither asked for it nor was given this token by whoever did",
+                "a tenant-admin who is not the requester, with a token that the requester did not create",
             ));
         }
         let agrees = decision.agrees;
@@ -264,7 +264,7 @@ impl State {
             return Err(not_served(model, version, release.phase));
         }
         if replicas == 0 {
-            return Err(Rejection::invalid("0 replicas serve nothing")
+            return Err(Rejection::invalid("cannot scale to 0 replicas")
                 .allowed("1 or more")
                 .hint(format!(
                     "to stop serving it: platform deployments stop {model}"
@@ -280,11 +280,13 @@ impl State {
             && replicas < release.least_replicas
         {
             return Err(Rejection::refused(format!(
-                "{replicas} replica in production wants a second person's approval, and the model is not stateful"
+                "running a stateless model with {replicas} replica in production requires a second person's \
+                 approval"
             ))
             .allowed("2 or more")
             .hint(format!(
-                "ask for it with: platform deploy {model} --version {version} --production --override replicas={replicas}"
+                "request it with: platform deploy {model} --version {version} --production --override \
+                 replicas={replicas}"
             )));
         }
         release.replicas = replicas;
@@ -295,21 +297,21 @@ impl State {
     /// Has a staged release sent copies of what production is asked, whose answers nobody gets.
     pub(super) fn shadow(&mut self, model: &ModelName, version: u64, percent: u32) -> ApplyResult {
         if percent > 100 {
-            return Err(
-                Rejection::invalid(format!("{percent} % is more than all requests"))
-                    .allowed("0 to 100; 0 ends it"),
-            );
+            return Err(Rejection::invalid(format!(
+                "shadow traffic of {percent} % is out of range"
+            ))
+            .allowed("0 to 100; 0 turns it off"));
         }
         let release = self.release_mut(model, version)?;
         if release.phase != ReleasePhase::Staged || release.goal != Goal::Staging {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
                 format!(
-                    "{model} v{version} cannot see copies: it is {}",
+                    "{model} v{version} cannot receive shadow traffic: it is {}",
                     release.phase.as_str()
                 ),
             )
-            .allowed("a release that stays in staging")
+            .allowed("a staged release that is not being promoted")
             .hint(format!(
                 "stage it with: platform deploy {model} --version {version}"
             )));
@@ -388,7 +390,7 @@ impl State {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
                 format!(
-                    "{model} v{version} is on no way: it is {}",
+                    "{model} v{version} has no rollout in progress: it is {}",
                     release.phase.as_str()
                 ),
             ));
@@ -413,10 +415,10 @@ impl State {
         let Some(release) = previous else {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("{model} had no other version in production before"),
+                format!("{model} has no previous production version"),
             )
             .hint(format!(
-                "see what there was with: platform deployments history {model}"
+                "see past releases with: platform deployments history {model}"
             )));
         };
         release.goal = Goal::Production;
@@ -522,9 +524,9 @@ impl Release {
 pub fn unknown_deployment(model: &str) -> Rejection {
     Rejection::new(
         RejectionKind::NotFound,
-        format!("nothing of model {model:?} is deployed"),
+        format!("model {model:?} is not deployed"),
     )
-    .hint("see what is with: platform deployments list")
+    .hint("see the deployments with: platform deployments list")
 }
 
 fn not_served(model: &ModelName, version: u64, phase: ReleasePhase) -> Rejection {
@@ -541,7 +543,7 @@ fn already_deployed(request: &DeployRequest, release: &Release) -> Rejection {
     let (model, version) = (&request.model, request.version);
     Rejection::new(
         RejectionKind::Conflict,
-        format!("{model} v{version} is deployed already: it is {}", release.phase.as_str()),
+        format!("{model} v{version} is already deployed: it is {}", release.phase.as_str()),
     )
     .hint(format!(
         "change its replicas with: platform deployments scale {model} --version {version}; end it with: platform \
@@ -576,7 +578,6 @@ pub(super) fn changed(model: &ModelName) -> Event {
 
 /// BLAKE3 of all that a second person agrees to.
 fn digest(admitted: &AdmittedRelease) -> String {
-    let bytes = rmp_serde::to_vec_named(&admitted.spec)
-        .expect("a specification of maps, numbers and text always encodes");
+    let bytes = rmp_serde::to_vec_named(&admitted.spec).expect("release spec serializes");
     blake3::hash(&bytes).to_hex().to_string()
 }

@@ -147,7 +147,7 @@ mod tests {
                 id: RunId(1),
                 spec: spec(),
                 tenant: TenantName::default_tenant(),
-                user: UserName::new("ana").expect("a good name"),
+                user: UserName::new("ana").expect("valid name"),
                 submitted_us: 10,
                 array: None,
                 attempts,

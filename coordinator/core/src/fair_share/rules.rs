@@ -138,7 +138,7 @@ impl State {
                     || !self.tenants.contains_key(name)
                 {
                     violations.push(format!(
-                        "{name} in {pool}: {own} held of late at {}, {below} below it",
+                        "{name} in {pool}: recent use is {own} at {}, and its children total {below}",
                         recent.at_us()
                     ));
                 }

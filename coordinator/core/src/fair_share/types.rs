@@ -132,7 +132,7 @@ mod tests {
     fn average_decays_and_grows_by_half_life() {
         let start = RecentUse::default();
         let full = start.at(100 * DAY_US, 8_000, DAY_US);
-        assert_eq!(full.milli(), 8_000, "what was held for ever");
+        assert_eq!(full.milli(), 8_000, "average converges to constant use");
         for (days, expected) in [(0, 8_000), (1, 4_000), (2, 2_000), (3, 1_000), (40, 0)] {
             let later = full.at((100 + days) * DAY_US, 0, DAY_US);
             assert!(
@@ -183,7 +183,7 @@ mod tests {
             let mean = RecentUse::default().at(now_us, held, half_life_us);
             assert!(mean.milli() <= held);
             let back = mean.at(0, held, half_life_us);
-            assert_eq!(back.at_us, now_us, "no moment comes twice");
+            assert_eq!(back.at_us, now_us, "time never goes backwards");
         }
     }
 }

@@ -30,10 +30,12 @@ impl State {
             .unwrap_or(0);
         if reported.len() > MAX_FAULTS || longest > MAX_FAULT_BYTES {
             return Err(Rejection::invalid(format!(
-                "node {name} tells of {} faults, the longest in {longest} bytes",
+                "node {name} reported {} faults, the longest with {longest} bytes",
                 reported.len()
             ))
-            .allowed(format!("up to {MAX_FAULTS} of {MAX_FAULT_BYTES} bytes")));
+            .allowed(format!(
+                "up to {MAX_FAULTS} faults of {MAX_FAULT_BYTES} bytes each"
+            )));
         }
         if !self.nodes.contains_key(name) {
             return Err(unknown_node(name.as_str(), self.nodes.keys()));
@@ -75,7 +77,7 @@ impl State {
         if !faults.iter().any(is_blocking) {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("device {device} of node {name} is not withheld from runs"),
+                format!("device {device} of node {name} is already in service"),
             )
             .hint(format!("see its devices with: platform nodes show {name}")));
         }
@@ -109,7 +111,7 @@ impl State {
                 format!("node {name} has no device {device}"),
             )
             .allowed(if known.is_empty() {
-                "it has none".to_owned()
+                "none: the node has no devices".to_owned()
             } else {
                 known.join(", ")
             }));

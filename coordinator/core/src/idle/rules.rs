@@ -145,7 +145,7 @@ impl State {
         }
         let warned_us = idle.warned_us?;
         let mut text = format!(
-            "the GPUs of {} have idled since {}, which has cost {} until now",
+            "the GPUs of {} have been idle since {}, which has cost {} so far",
             run.id,
             utc_text(idle.since_us),
             format_money(self.idle_cost_micro(run, warned_us), &self.policy.currency)
@@ -153,7 +153,8 @@ impl State {
         // Without what a justification adds: that is said where it is asked for.
         if let Some(at_us) = self.policy.idle.stop_at_us(idle, None) {
             text.push_str(&format!(
-                "; the run is stopped at {} unless they are used, or it is justified with: platform runs justify {} --reason TEXT",
+                "; the run will be stopped at {} unless it uses them, or you justify it with: platform runs \
+                 justify {} --reason TEXT",
                 utc_text(at_us),
                 run.id
             ));
@@ -172,7 +173,7 @@ impl State {
         if run.is_ended() {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("{id} has ended already"),
+                format!("{id} has already ended"),
             ));
         }
         if reason.trim().is_empty()
@@ -180,24 +181,24 @@ impl State {
             || reason.chars().any(char::is_control)
         {
             return Err(Rejection::invalid(
-                "the reason is empty, too long or holds control characters",
+                "the reason is empty, too long or contains control characters",
             )
             .allowed(format!("1 to {MAX_REASON_BYTES} bytes of text"))
-            .hint("say what the GPUs are held for: --reason TEXT"));
+            .hint("explain why the GPUs are needed: --reason TEXT"));
         }
         let max_ms = self.policy.idle.longest_justification_ms;
         let for_ms = for_ms.unwrap_or(max_ms);
         if for_ms == 0 || for_ms > max_ms {
             let allowed = match max_ms {
-                0 => "none: the policy takes no justification".to_owned(),
+                0 => "none: the policy does not allow justifications".to_owned(),
                 _ => format!("up to {}", idle_duration(max_ms.saturating_mul(1000))),
             };
             return Err(Rejection::refused(format!(
-                "a justification for {} is not within the policy",
+                "the policy does not allow a justification for {}",
                 idle_duration(for_ms.saturating_mul(1000))
             ))
             .allowed(allowed)
-            .hint("justify it again when that is over"));
+            .hint("renew the justification when it expires"));
         }
         Ok(for_ms)
     }
@@ -232,7 +233,7 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Rejection> {
     ] {
         if let Some(ms) = wait_ms.filter(|ms| !in_range(*ms)) {
             return Err(Rejection::invalid(format!(
-                "a wait of {} before the {what} of idle devices is out of range",
+                "idle {what} timeout of {} is out of range",
                 idle_duration(ms.saturating_mul(1000))
             ))
             .allowed("1 s to 30 d, or off"));
@@ -242,22 +243,22 @@ pub(crate) fn check_idle_policy(idle: &IdlePolicy) -> Result<(), Rejection> {
         && idle.warn_after_ms.is_none_or(|warn_ms| warn_ms >= stop_ms)
     {
         return Err(Rejection::invalid(format!(
-            "a stop after {} of idle devices does not come after its warning",
+            "the idle stop after {} must come after an idle warning",
             idle_duration(stop_ms.saturating_mul(1000))
         ))
-        .allowed("a warning, and a stop later than that")
+        .allowed("a warning timeout shorter than the stop timeout")
         .hint("turn the stop off with: --idle-stop-after off"));
     }
     if !(1..=50).contains(&idle.below_percent) {
         return Err(Rejection::invalid(format!(
-            "devices that are idle below {} % of use are out of range",
+            "idle threshold of {} % utilization is out of range",
             idle.below_percent
         ))
         .allowed("1 to 50"));
     }
     if idle.longest_justification_ms > MAX_IDLE_MS {
         return Err(Rejection::invalid(format!(
-            "a justification for {} is out of range",
+            "maximum justification duration of {} is out of range",
             idle_duration(idle.longest_justification_ms.saturating_mul(1000))
         ))
         .allowed("0 s to 30 d"));

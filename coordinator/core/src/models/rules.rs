@@ -22,10 +22,10 @@ impl State {
             && owner != tenant
         {
             return Err(Rejection::refused(format!(
-                "model {name} belongs to tenant {owner}, and only its members add versions"
+                "model {name} belongs to tenant {owner}, and only its members can add versions"
             ))
             .hint(format!(
-                "register under another name, such as {name}-{tenant}, or ask them"
+                "register under another name, such as {name}-{tenant}, or ask the owner"
             )));
         }
         let deployed = self.deployments.get(name);

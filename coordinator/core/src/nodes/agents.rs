@@ -30,19 +30,19 @@ impl State {
                 "the name {name} belongs to another agent, which joined with it first"
             ))
             .hint(format!(
-                "give this agent another name with --node NAME; if it takes the place of the other one, whose data \
-                 folder is gone: platform nodes give-up {name}"
+                "give this agent another name with --node NAME; to replace an agent whose data folder is \
+                 lost: platform nodes give-up {name}"
             )));
         }
         let node = self.nodes.get(name);
         if node.is_some_and(|node| !node.members.is_empty()) {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("the agent that was {name} before may still have runs"),
+                format!("the previous agent of node {name} may still have runs"),
             )
             .hint(format!(
-                "this one is let in when the other's lease has ended; runs that are kept for {name} go elsewhere \
-                 with: platform nodes give-up {name}"
+                "wait for the previous agent's lease to expire; to requeue runs pinned to {name}: platform \
+                 nodes give-up {name}"
             )));
         }
         Ok(true)

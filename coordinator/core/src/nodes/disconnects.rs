@@ -129,11 +129,11 @@ impl State {
         if !node.is_lost() {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("node {name} is not lost: its agent is heard"),
+                format!("node {name} is not lost: its agent still holds a lease"),
             )
             .hint(format!(
-                "if its agent has stopped for good, try again in a minute: a silent node is lost when its lease has \
-                 ended; to have the runs of one that works elsewhere: platform nodes drain {name}"
+                "if the agent has stopped, retry in a minute, after its lease expires; to move runs off a \
+                 working node: platform nodes drain {name}"
             )));
         }
         let members: Vec<RankKey> = node.members.iter().copied().collect();

@@ -23,7 +23,7 @@ impl State {
         ids.sort_unstable();
         if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(Rejection::invalid(format!(
-                "node {name} names device {} twice",
+                "node {name} reported device {} twice",
                 pair[0]
             )));
         }
@@ -36,10 +36,12 @@ impl State {
             .unwrap_or(0);
         if largest > MAX_CAPACITY || description.devices.len() > MAX_DEVICES {
             return Err(Rejection::invalid(format!(
-                "node {name} says that it has {} devices, and {largest} of a resource",
+                "node {name} reported implausible capacity: {} devices, largest resource {largest}",
                 description.devices.len()
             ))
-            .allowed(format!("up to {MAX_DEVICES} devices and {MAX_CAPACITY}")));
+            .allowed(format!(
+                "up to {MAX_DEVICES} devices, and {MAX_CAPACITY} MiB or milli-CPUs"
+            )));
         }
         self.pools
             .entry(description.pool.clone())
@@ -188,7 +190,7 @@ impl State {
         if node.condition == NodeCondition::Lost {
             return Err(
                 Rejection::new(RejectionKind::Conflict, format!("node {name} is lost")).hint(
-                    "it takes runs again once its agent is heard: start platform agent there",
+                    "the node accepts runs again when its agent reconnects: start platform agent there",
                 ),
             );
         }

@@ -57,7 +57,7 @@ impl CommandHandler for Notify {
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         if !(1..=MAX_KEY_BYTES).contains(&self.key.len()) {
-            let message = format!("the key of a notice has {} bytes", self.key.len());
+            let message = format!("invalid notification key length: {} bytes", self.key.len());
             return Err(Rejection::invalid(message).allowed(format!("1 to {MAX_KEY_BYTES}")));
         }
         let (now_us, used_keys) = (state.time_us, &mut state.notifications.taken_us);
@@ -67,7 +67,9 @@ impl CommandHandler for Notify {
         }
         used_keys.retain(|_, at_us| is_retained(*at_us));
         if used_keys.len() >= MAX_KEYS {
-            let message = format!("{MAX_KEYS} reports and requests were sent within 8 days");
+            let message = format!(
+                "the limit of {MAX_KEYS} reports and requests within 8 days has been reached"
+            );
             return Err(Rejection::refused(message).hint("try again later"));
         }
         used_keys.insert(self.key.clone(), now_us);
@@ -118,7 +120,7 @@ impl CommandHandler for SetChannel {
             .find(|existing| existing.key == self.key)
         {
             if !self.replace {
-                let message = format!("{owner} has a channel {name} already");
+                let message = format!("{owner} already has a channel named {name}");
                 return Err(Rejection::new(RejectionKind::Conflict, message)
                     .hint("choose another name, or change this channel with --replace"));
             }
@@ -134,10 +136,10 @@ impl CommandHandler for SetChannel {
         if own >= MAX_CHANNELS_PER_OWNER || channels.len() >= MAX_CHANNELS {
             let all = channels.len();
             return Err(Rejection::refused(format!(
-                "{owner} has {own} channels, and the platform {all}"
+                "too many channels: {owner} has {own} channels, and the platform has {all}"
             ))
             .allowed(format!(
-                "{MAX_CHANNELS_PER_OWNER} for each owner, {MAX_CHANNELS} in all"
+                "{MAX_CHANNELS_PER_OWNER} per owner, {MAX_CHANNELS} in total"
             ))
             .hint("remove one with: platform notifications remove NAME"));
         }
@@ -244,8 +246,11 @@ impl CommandHandler for AllowNetwork {
         let (network, allowed) = (&self.network, &mut state.notifications.allowed_networks);
         if self.is_allowed {
             if allowed.len() >= MAX_NETWORKS && !allowed.contains(network) {
-                let message = format!("{MAX_NETWORKS} networks are allowed already");
-                return Err(Rejection::refused(message).hint("replace several by a wider one"));
+                let message =
+                    format!("the limit of {MAX_NETWORKS} allowed networks has been reached");
+                return Err(
+                    Rejection::refused(message).hint("replace several networks with a wider one")
+                );
             }
             allowed.insert(network.clone());
         } else if !allowed.remove(network) {

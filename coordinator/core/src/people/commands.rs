@@ -39,7 +39,7 @@ fn check_text(what: &str, text: &str) -> Result<(), Rejection> {
 fn check_size(people: usize) -> Result<(), Rejection> {
     ensure(people <= MAX_PEOPLE, || {
         Rejection::refused(format!("the directory would have {people} people"))
-            .allowed(format!("at most {MAX_PEOPLE}, with those who have left"))
+            .allowed(format!("at most {MAX_PEOPLE}, including former engineers"))
             .hint("import engineers only; erase a former one with: platform people remove USER --forget")
     })
 }
@@ -72,7 +72,9 @@ impl ListedPerson {
                 .allowed(format!("at most {MAX_OS_USERS}"))
         })?;
         ensure(stay.since_us < stay.end_us(), || {
-            Rejection::invalid(format!("{user} leaves before joining"))
+            Rejection::invalid(format!(
+                "the leave date of {user} is not after the join date"
+            ))
         })
     }
 }
@@ -142,7 +144,7 @@ impl ImportPeople {
 
     fn check(&self) -> Result<(), Rejection> {
         ensure(!self.people.is_empty(), || {
-            Rejection::invalid("the import lists nobody")
+            Rejection::invalid("the import is empty")
         })?;
         check_size(self.people.len())?;
         let mut users = BTreeSet::new();
@@ -247,7 +249,7 @@ impl CommandHandler for AddNote {
         })?;
         let roster = &mut state.roster;
         ensure(roster.notes.len() < MAX_NOTES, || {
-            Rejection::refused(format!("there are {MAX_NOTES} notes already"))
+            Rejection::refused(format!("the limit of {MAX_NOTES} notes has been reached"))
                 .hint("remove old ones with: platform adoption note remove NUMBER")
         })?;
         roster.last_note += 1;

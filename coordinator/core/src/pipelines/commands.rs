@@ -67,7 +67,10 @@ impl SubmitStep {
         let mut texts = data.chain([&self.code]).chain(&self.cache_reason);
         let is_short = texts.all(|text| text.len() <= MAX_TEXT_BYTES);
         ensure(is_short && self.data.len() <= MAX_SOURCES, || {
-            Rejection::invalid("the step names too much data").allowed(format!(
+            Rejection::invalid(
+                "the step has too many data sources, or an address or hash is too long",
+            )
+            .allowed(format!(
                 "{MAX_SOURCES} sources, with addresses and hashes of up to {MAX_TEXT_BYTES} bytes"
             ))
         })?;
@@ -75,15 +78,18 @@ impl SubmitStep {
         ensure(
             pipeline.is_none_or(|one| one.steps.len() < MAX_STEPS),
             || {
-                Rejection::refused(format!("{} has {MAX_STEPS} steps", self.pipeline))
-                    .allowed(format!("at most {MAX_STEPS}"))
-                    .hint("let each step do more")
+                Rejection::refused(format!(
+                    "{} has reached the limit of {MAX_STEPS} steps",
+                    self.pipeline
+                ))
+                .allowed(format!("at most {MAX_STEPS}"))
+                .hint("use fewer, larger steps")
             },
         )?;
         let is_own = |run: &&RunId| pipeline.is_some_and(|one| one.steps.contains_key(run));
         match self.needs.iter().find(|run| !is_own(run)) {
             Some(run) => Err(Rejection::invalid(format!(
-                "{run} is no step of {}",
+                "{run} is not a step of {}",
                 self.pipeline
             ))),
             None => Ok(()),
@@ -264,7 +270,7 @@ impl CommandHandler for DecideModel {
             .as_ref()
             .is_none_or(|text| text.len() <= MAX_TEXT_BYTES);
         ensure(has_room && is_short, || {
-            Rejection::invalid("the decision cannot be kept").allowed(format!(
+            Rejection::invalid("too many deployment decisions, or the reason is too long").allowed(format!(
                 "{MAX_DECISIONS} decisions for each pipeline, with reasons of up to {MAX_TEXT_BYTES} bytes"
             ))
         })?;

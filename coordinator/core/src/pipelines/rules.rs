@@ -23,7 +23,7 @@ impl State {
         run.ok_or_else(|| {
             Rejection::new(
                 RejectionKind::Conflict,
-                format!("{id} does not run any more"),
+                format!("{id} is no longer running"),
             )
         })
     }
@@ -119,8 +119,7 @@ impl State {
             .map(|id| format!("{id} outlives its pipeline"))
             .collect();
         if fresh.pipelines != self.pipelines {
-            violations
-                .push("steps are found by other keys than after a snapshot is read".to_owned());
+            violations.push("the step cache index differs from a rebuilt one".to_owned());
         }
         violations
     }

@@ -160,6 +160,6 @@ pub(super) fn full_key(key: &str, image: Option<&str>, pipeline_spec: &WorkloadS
         &pipeline_spec.environment,
         &pipeline_spec.secrets,
     );
-    let parts = serde_json::to_vec(&parts).expect("text is JSON");
+    let parts = serde_json::to_vec(&parts).expect("strings serialize to JSON");
     blake3::hash(&parts).to_hex().to_string()
 }

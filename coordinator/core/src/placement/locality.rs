@@ -109,11 +109,11 @@ impl State {
         let longest = images.iter().map(String::len).max().unwrap_or(0);
         if images.len() > MAX_IMAGES || longest > MAX_IMAGE_NAME_BYTES {
             return Err(Rejection::invalid(format!(
-                "node {name} tells of {} images, the longest in {longest} bytes",
+                "node {name} reported {} images, the longest name with {longest} bytes",
                 images.len()
             ))
             .allowed(format!(
-                "up to {MAX_IMAGES} of {MAX_IMAGE_NAME_BYTES} bytes"
+                "up to {MAX_IMAGES} names of {MAX_IMAGE_NAME_BYTES} bytes each"
             )));
         }
         let Some(node) = self.nodes.get_mut(name) else {

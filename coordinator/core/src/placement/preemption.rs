@@ -43,7 +43,7 @@ impl State {
         };
         let (victim, preemptor) = (find(preemption.run)?, find(preemption.claimant)?);
         if preemptor.phase != RunPhase::Queued {
-            return Err(format!("{} does not wait", preemptor.id));
+            return Err(format!("{} is not queued", preemptor.id));
         }
         if let Some(rejection) = self.budget_rejection(&preemptor.tenant, &preemptor.spec) {
             return Err(rejection.message);
@@ -52,13 +52,13 @@ impl State {
             || victim.last_attempt().map(|attempt| attempt.number) != Some(preemption.attempt)
         {
             return Err(format!(
-                "attempt {} of {} is not alive",
+                "attempt {} of {} is not active",
                 preemption.attempt, victim.id
             ));
         }
         if self.exempt_until_us(victim) > now_us {
             return Err(format!(
-                "{} has not run for its first {} s",
+                "{} has not reached the minimum run time of {} s",
                 victim.id,
                 self.policy.minimum_run_ms / 1000
             ));
@@ -67,7 +67,7 @@ impl State {
             Some(node) => self.validate_move(preemptor, victim, node),
             None => self
                 .preemption_reason(preemptor, victim)
-                .ok_or_else(|| format!("{} may not take from {}", preemptor.id, victim.id)),
+                .ok_or_else(|| format!("{} may not preempt {}", preemptor.id, victim.id)),
         }
     }
 

@@ -43,25 +43,25 @@ impl State {
             .get(&placement.run)
             .ok_or("the run does not exist")?;
         if run.phase != RunPhase::Queued {
-            return Err("the run does not wait".to_owned());
+            return Err("the run is not queued".to_owned());
         }
         if self.is_held(run) {
-            return Err("the run is held until it is tried again".to_owned());
+            return Err("the run is held until its next retry".to_owned());
         }
         let number = run.next_attempt();
         if placement.attempt != number {
             return Err(format!(
-                "attempt {} is planned, and the next is {number}",
+                "the plan is for attempt {}, but the next attempt is {number}",
                 placement.attempt
             ));
         }
         let spec = run.spec.clone();
         let tenant = run.tenant.clone();
-        let first = spec.pool.as_ref().ok_or("the spec names no pool")?;
+        let first = spec.pool.as_ref().ok_or("the spec has no pool")?;
         let pool = self.planned_pool(placement, &spec).unwrap_or(first).clone();
         if placement.members.len() != spec.nodes as usize {
             return Err(format!(
-                "{} members are planned of {}",
+                "the plan has {} ranks, expected {}",
                 placement.members.len(),
                 spec.nodes
             ));
@@ -79,7 +79,7 @@ impl State {
             .map(|member| &member.node)
             .collect();
         if distinct.len() != placement.members.len() {
-            return Err("two members share a node".to_owned());
+            return Err("two ranks share a node".to_owned());
         }
         let mut members = Vec::with_capacity(placement.members.len());
         for member in &placement.members {
@@ -193,14 +193,14 @@ impl State {
             .get(name)
             .ok_or_else(|| format!("node {name} does not exist"))?;
         if !node.is_ready() || node.description.pool != *pool {
-            return Err(format!("node {name} does not take runs of pool {pool}"));
+            return Err(format!("node {name} is not ready or not in pool {pool}"));
         }
         fits_now(node, demand)
             .map_err(|shortfall| format!("node {name}: {}", shortfall.description()))?;
         let named: BTreeSet<_> = placement.devices.iter().collect();
         if named.len() != placement.devices.len() || named.len() != demand.devices as usize {
             return Err(format!(
-                "{} devices are planned of {}",
+                "the plan has {} devices, expected {}",
                 named.len(),
                 demand.devices
             ));
@@ -216,7 +216,7 @@ impl State {
             let device = &node.description.devices[position];
             let grant = demand.grant_on(device.memory_mib);
             if !demand.accepts(&device.model) {
-                return Err(format!("device {id} is a {}", device.model));
+                return Err(format!("device {id} has the wrong model: {}", device.model));
             }
             let allocatable_mib = demand.allocatable_memory(device.memory_mib);
             if !node.devices[position].fits(grant, allocatable_mib) {

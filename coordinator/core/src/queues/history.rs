@@ -137,7 +137,7 @@ mod tests {
     use coordinator_fixtures::spec;
 
     fn ana() -> UserName {
-        UserName::new("ana").expect("a good name")
+        UserName::new("ana").expect("valid name")
     }
 
     fn named(name: &str) -> WorkloadSpec {
@@ -180,7 +180,7 @@ mod tests {
                 spec.name
             );
         }
-        let bob = UserName::new("bob").expect("a good name");
+        let bob = UserName::new("bob").expect("valid name");
         assert_eq!(history.predict_ms(&bob, &named("eval")), None);
     }
 
@@ -213,10 +213,10 @@ mod tests {
         assert_eq!(
             history.predict_ms(&ana(), &named("first")),
             Some(7),
-            "only what its user's runs took is left"
+            "falls back to the per-user group"
         );
-        let stored = rmp_serde::to_vec_named(&history).expect("a history encodes");
-        let read: RunHistory = rmp_serde::from_slice(&stored).expect("and reads");
+        let stored = rmp_serde::to_vec_named(&history).expect("history serializes");
+        let read: RunHistory = rmp_serde::from_slice(&stored).expect("history deserializes");
         assert_eq!(read, history);
         assert!(stored.len() < 1 << 20, "{} bytes", stored.len());
     }

@@ -123,7 +123,7 @@ mod tests {
         assert_eq!(reaches(SECOND_LEVEL, 8_000, 2), Some(5));
         assert_eq!(reaches(SECOND_LEVEL, 8_000, 3), Some(5 + 1_200 * SECOND_US));
         assert_eq!(reaches(0, 8_000, LAST_LEVEL + 1), None);
-        assert_eq!(reaches(0, 0, 2), None, "without GPUs");
+        assert_eq!(reaches(0, 0, 2), None, "CPU-only runs stay at level 1");
     }
 
     #[test]

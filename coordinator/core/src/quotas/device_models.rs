@@ -171,7 +171,7 @@ impl State {
         };
         if let Some((other, _)) = other {
             return Err(format!(
-                "devices of {model} and {other} are planned, and pool {pool} has lines by model"
+                "the plan mixes {model} and {other} devices, but pool {pool} has per-model quotas"
             ));
         }
         let dimension = QuotaDimension::for_model(pool, model);

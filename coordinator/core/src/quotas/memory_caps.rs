@@ -32,7 +32,8 @@ impl State {
                 .saturating_add(requested_mib);
             (requested_mib > 0 && total_mib > cap_mib).then(|| {
                 format!(
-                    "models {pattern} hold {held_mib} of the {cap_mib} MiB of GPU memory that the policy gives them in sum, and this run takes {requested_mib} MiB"
+                    "models {pattern} use {held_mib} MiB of their total GPU memory cap of {cap_mib} MiB, and \
+                     this run needs {requested_mib} MiB"
                 )
             })
         })

@@ -44,15 +44,15 @@ impl State {
             return match (change.limit_milli, change.lend_milli) {
                 (None, None) => Ok(()),
                 _ => Err(
-                    Rejection::invalid("a limit or what is lent is given without a quota")
-                        .hint("say what is guaranteed too, as in: --gpus 0 --limit 8"),
+                    Rejection::invalid("cannot set a limit or a lending cap without a quota")
+                        .hint("also set the guarantee, for example: --gpus 0 --limit 8"),
                 ),
             };
         };
         for (what, milli) in [
             ("quota", Some(quota)),
             ("limit", change.limit_milli),
-            ("lend", change.lend_milli),
+            ("lending cap", change.lend_milli),
         ] {
             if let Some(milli) = milli
                 && milli > MAX_QUOTA_MILLI
@@ -78,7 +78,7 @@ impl State {
             && lend > quota
         {
             return Err(Rejection::invalid(format!(
-                "{} GPUs to lend are more than the quota of {}",
+                "a lending cap of {} GPUs is more than the quota of {}",
                 gpus(lend),
                 gpus(quota)
             ))
@@ -104,12 +104,12 @@ impl State {
         let below = self.guaranteed_below(Some(tenant), dimension, None);
         if below > quota_milli {
             return Err(Rejection::refused(format!(
-                "a quota of {} GPUs for {tenant} is less than the {} guaranteed below it {dimension}",
+                "a quota of {} GPUs for {tenant} is less than the {} guaranteed to its sub-tenants {dimension}",
                 gpus(quota_milli),
                 gpus(below)
             ))
             .allowed(format!("{} GPUs or more", gpus(below)))
-            .hint("lower those first; see them with: platform quotas list"));
+            .hint("lower their quotas first; see them with: platform quotas list"));
         }
         Ok(())
     }
@@ -149,7 +149,7 @@ impl State {
                 gpus(others)
             ))
             .allowed(format!("0 to {} GPUs", gpus(capacity.saturating_sub(others))))
-            .hint("more than the guarantee is borrowed from what is idle, up to --limit"));
+            .hint("a tenant can borrow idle GPUs beyond its quota, up to --limit"));
         }
         Ok(())
     }
@@ -220,9 +220,7 @@ impl State {
                 } else {
                     known.join(", ")
                 })
-                .hint(
-                    "a line is for one model by its full name; see them with: platform nodes list",
-                ),
+                .hint("use the full device model name; see the models with: platform nodes list"),
         )
     }
 
@@ -243,17 +241,21 @@ impl State {
             (None, _) => (
                 Some(quota_milli),
                 per_model_milli,
-                format!("lower those first; see them with: platform quotas show {tenant}"),
+                format!(
+                    "lower the per-model quotas first; see them with: platform quotas show {tenant}"
+                ),
             ),
             (Some(_), entry) => (
                 entry.map(|entry| entry.quota_milli),
                 per_model_milli.saturating_add(quota_milli),
-                format!("raise that first: platform quotas set {tenant} --pool {pool} --gpus N"),
+                format!(
+                    "raise the pool-wide quota first: platform quotas set {tenant} --pool {pool} --gpus N"
+                ),
             ),
         };
         if let Some(pool_milli) = pool_milli.filter(|pool_milli| per_model_milli > *pool_milli) {
             return Err(Rejection::refused(format!(
-                "{} GPUs of single models are more than the {} guaranteed to {tenant} in pool {pool}",
+                "per-model quotas of {} GPUs exceed the {} guaranteed to {tenant} in pool {pool}",
                 gpus(per_model_milli),
                 gpus(pool_milli)
             ))
@@ -267,11 +269,12 @@ impl State {
             return Ok(());
         }
         Err(Rejection::refused(format!(
-            "pool {pool} is divided over all models, and neither {tenant} nor any tenant above it has a line over all: what it is guaranteed of {} would be borrowed",
+            "pool {pool} uses pool-wide quotas, but {tenant} and its ancestors have none, so its {} quota \
+             would count as borrowed",
             dimension.model.unwrap_or_default()
         ))
         .hint(format!(
-            "give it one first: platform quotas set {tenant} --pool {pool} --gpus N"
+            "set a pool-wide quota first: platform quotas set {tenant} --pool {pool} --gpus N"
         )))
     }
 
@@ -420,9 +423,9 @@ impl State {
                 gpus(used_milli),
                 gpus(limit_milli)
             )),
-            QuotaStatus::Borrows { .. } if !spec.preemptible => {
-                Err(format!("it would borrow{suffix}, and may not be preempted"))
-            }
+            QuotaStatus::Borrows { .. } if !spec.preemptible => Err(format!(
+                "the run would borrow GPUs{suffix}, but is not preemptible"
+            )),
             QuotaStatus::Borrows { milli, .. } => {
                 let reserved = quotas::withheld_milli(&self.tenants, dimension, tenant, used);
                 if reserved == 0 {
@@ -431,7 +434,7 @@ impl State {
                 let idle = self.idle_on(dimension);
                 if requested_milli.saturating_add(reserved) > idle {
                     return Err(format!(
-                        "{} GPUs{suffix} of the {} that are idle are not lent",
+                        "{} GPUs{suffix} of the {} idle ones are reserved by their owners",
                         gpus(reserved.min(idle)),
                         gpus(idle)
                     ));

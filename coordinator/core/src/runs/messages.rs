@@ -36,7 +36,7 @@ impl Run {
         let awaited: Vec<&str> = self.awaited_nodes().iter().map(|n| n.as_str()).collect();
         if !awaited.is_empty() {
             return Some(format!(
-                "waits for node {} to be heard again, and starts elsewhere in {left_s} s",
+                "waits for node {} to reconnect, or starts elsewhere in {left_s} s",
                 awaited.join(", ")
             ));
         }

@@ -157,7 +157,7 @@ impl State {
                 RejectionKind::Conflict,
                 format!("{id} has already ended"),
             )
-            .hint(format!("see how with: platform runs show {id}"))),
+            .hint(format!("see the result with: platform runs show {id}"))),
             RunPhase::Held | RunPhase::Queued => {
                 let spec = run.spec.clone();
                 let by = by.to_owned();
@@ -190,12 +190,12 @@ impl State {
             Some(RankPhase::Running) => Ok(vec![Event::RunEntered { run: id }]),
             None if run.phase == RunPhase::Active => Err(Rejection::new(
                 RejectionKind::NotFound,
-                format!("{id} has no member {member}"),
+                format!("{id} has no rank {member}"),
             )
             .allowed(format!("0 to {}", members.len().saturating_sub(1)))),
             _ => Err(
-                Rejection::new(RejectionKind::Conflict, format!("{id} does not run"))
-                    .hint(format!("see where it is with: platform runs show {id}")),
+                Rejection::new(RejectionKind::Conflict, format!("{id} is not running"))
+                    .hint(format!("see its status with: platform runs show {id}")),
             ),
         }
     }

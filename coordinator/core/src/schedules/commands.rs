@@ -52,8 +52,11 @@ impl SetSchedule {
             .get(&self.key.tenant)
             .map_or(0, BTreeMap::len);
         ensure(existing.is_some() || count < MAX_SCHEDULES, || {
-            Rejection::refused(format!("tenant {} has {count} schedules", self.key.tenant))
-                .allowed(format!("at most {MAX_SCHEDULES}"))
+            Rejection::refused(format!(
+                "tenant {} already has {count} schedules",
+                self.key.tenant
+            ))
+            .allowed(format!("at most {MAX_SCHEDULES}"))
         })?;
         let mut schedule = Schedule {
             spec: WorkloadSpec {
@@ -103,13 +106,13 @@ impl SetSchedule {
         ensure(
             has_trigger || triggers.after_pipeline.is_some() || !triggers.alerts.is_empty(),
             || {
-                Rejection::invalid("nothing would start the schedule")
+                Rejection::invalid("the schedule has no trigger")
                     .allowed("--cron, --on-change, --on-alert or --after-pipeline")
             },
         )?;
         ensure((1..=MAX_FAILURES).contains(&triggers.most_failures), || {
             Rejection::invalid(format!(
-                "{} failures in a row are asked for",
+                "a limit of {} consecutive failures is out of range",
                 triggers.most_failures
             ))
             .allowed(format!("1 to {MAX_FAILURES}"))
@@ -119,16 +122,18 @@ impl SetSchedule {
             .as_ref()
             .map_or(u64::MAX, |data| data.every_ms);
         ensure(interval_ms >= MIN_CHECK_INTERVAL_MS, || {
-            Rejection::invalid(format!("the data is to be checked every {interval_ms} ms"))
-                .allowed("at most once a second")
+            Rejection::invalid(format!(
+                "a data check interval of {interval_ms} ms is too short"
+            ))
+            .allowed("at most once a second")
         })?;
         ensure(self.spec.after.is_empty(), || {
-            Rejection::invalid("a schedule cannot wait for one certain run")
-                .hint("to follow each run of a pipeline: --after-pipeline NAME")
+            Rejection::invalid("a schedule cannot depend on a specific run")
+                .hint("to start after each run of a pipeline, use: --after-pipeline NAME")
         })?;
         ensure(triggers.alerts.len() <= MAX_ALERTS, || {
             Rejection::invalid(format!(
-                "alerts of {} models are asked for",
+                "too many alert triggers: {} models",
                 triggers.alerts.len()
             ))
             .allowed(format!("at most {MAX_ALERTS}"))
@@ -142,7 +147,7 @@ impl SetSchedule {
                 || {
                     let message = format!("tenant {} has not deployed {model:?}", self.key.tenant);
                     Rejection::new(RejectionKind::NotFound, message)
-                        .hint("deploy it first; see what is served with: platform deployments list")
+                        .hint("deploy it first; list deployments with: platform deployments list")
                 },
             )?;
         }
@@ -178,7 +183,7 @@ impl SetSchedule {
             .filter(|own| upstream.contains(own))
         {
             Some(own) => Err(Rejection::refused(format!(
-                "{own} would start itself again and again, by way of {first}"
+                "trigger cycle: {own} would start itself through {first}"
             ))),
             None => Ok(()),
         }
@@ -318,13 +323,14 @@ impl CommandHandler for ChangeSchedule {
                 pause(schedule, actor, reason.clone());
             }
             ScheduleChange::PauseIfUnable => {
-                let reason = pause_reason.ok_or_else(|| self.conflict("can run again"))?;
+                let reason =
+                    pause_reason.ok_or_else(|| self.conflict("no longer needs to be paused"))?;
                 pause(schedule, actor, Some(reason));
             }
             ScheduleChange::Resume => {
                 access.map_err(|error| {
                     self.conflict(&format!("cannot run: {error}")).hint(format!(
-                        "an administrator of the team can: platform schedule take-over {name}"
+                        "a tenant administrator can take it over with: platform schedule take-over {name}"
                     ))
                 })?;
                 resume(schedule, now_us);

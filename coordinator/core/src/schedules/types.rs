@@ -200,6 +200,6 @@ impl ScheduleKey {
     pub fn not_found(&self) -> Rejection {
         let message = format!("tenant {} has no schedule {}", self.tenant, self.name);
         Rejection::new(RejectionKind::NotFound, message)
-            .hint("see them with: platform schedule list")
+            .hint("list schedules with: platform schedule list")
     }
 }

@@ -33,7 +33,7 @@ impl State {
     ) -> ApplyResult {
         self.admission_context(tenant)?;
         if !is_secret_name(name) {
-            return Err(Rejection::invalid(format!("{name:?} cannot name a secret"))
+            return Err(Rejection::invalid(format!("invalid secret name {name:?}"))
                 .allowed(SECRET_NAME_GRAMMAR));
         }
         if ciphertext.is_empty() || ciphertext.len() > MAX_CIPHERTEXT_BYTES {
@@ -45,7 +45,7 @@ impl State {
         let secrets = self.secrets.entry(tenant.clone()).or_default();
         if secrets.len() >= MAX_SECRETS && !secrets.contains_key(name) {
             return Err(Rejection::refused(format!(
-                "tenant {tenant} has {MAX_SECRETS} secrets already"
+                "tenant {tenant} already has {MAX_SECRETS} secrets"
             ))
             .allowed(format!("up to {MAX_SECRETS}"))
             .hint("remove one first: platform secrets remove NAME"));

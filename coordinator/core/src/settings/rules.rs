@@ -36,7 +36,7 @@ impl State {
             Some(false) if exists => {
                 return Err(Rejection::new(
                     RejectionKind::Conflict,
-                    format!("pool {name} exists already"),
+                    format!("pool {name} already exists"),
                 )
                 .hint(format!("change it with: platform pools set {name}")));
             }
@@ -46,7 +46,7 @@ impl State {
             && (text.len() > MAX_DESCRIPTION_BYTES || text.chars().any(char::is_control))
         {
             return Err(Rejection::invalid(
-                "the description is too long or holds control characters",
+                "the description is too long or contains control characters",
             )
             .allowed(format!("up to {MAX_DESCRIPTION_BYTES} bytes of text")));
         }
@@ -58,7 +58,7 @@ impl State {
                 bound_ms / 1000
             ))
             .allowed("1 s to 365 d")
-            .hint("for runs as they were submitted, use: --order fifo"));
+            .hint("to schedule runs in submission order, use: --order fifo"));
         }
         let pool = self
             .pools
@@ -100,15 +100,15 @@ impl State {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
                 format!(
-                    "the change is of policy version {}, and version {} is in force",
+                    "the change is based on policy version {}, but the current version is {}",
                     policy.version, self.policy.version
                 ),
             )
-            .hint("read it again with: platform policy show"));
+            .hint("see the current policy with: platform policy show"));
         }
         for key in policy.required_tags.keys() {
             ensure(is_name(key), || {
-                Rejection::invalid(format!("tag key {key:?} is not valid")).allowed(
+                Rejection::invalid(format!("invalid tag key {key:?}")).allowed(
                     "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
                 )
             })?;
@@ -119,12 +119,11 @@ impl State {
         };
         for (caps, suffix) in [
             (&policy.gpu_memory_caps_mib, ""),
-            (&policy.gpu_memory_cap_sums_mib, " in sum"),
+            (&policy.gpu_memory_cap_sums_mib, " in total"),
         ] {
             for (pattern, cap) in caps {
                 ensure(is_pattern(pattern) && *cap > 0, || {
-                    let message =
-                        format!("GPU-memory cap {pattern}={cap} MiB{suffix} is not valid");
+                    let message = format!("invalid GPU memory cap {pattern}={cap} MiB{suffix}");
                     Rejection::invalid(message)
                         .allowed("a model name or prefix*, and more than 0 MiB")
                 })?;
@@ -132,15 +131,15 @@ impl State {
         }
         for pattern in policy.health.responses.keys() {
             ensure(is_pattern(pattern), || {
-                Rejection::invalid(format!("{pattern:?} names no fault"))
-                    .allowed("a fault as in platform nodes show, or prefix*")
+                Rejection::invalid(format!("invalid fault pattern {pattern:?}"))
+                    .allowed("a fault name from platform nodes show, or prefix*")
             })?;
         }
         self.check_gpu_memory_reserve(policy.gpu_memory_reserve_mib)?;
         let currency = &policy.currency;
         let is_code = currency.len() == 3 && currency.bytes().all(|byte| byte.is_ascii_uppercase());
         ensure(is_code, || {
-            Rejection::invalid(format!("currency {currency:?} is not valid"))
+            Rejection::invalid(format!("invalid currency {currency:?}"))
                 .allowed("three capital letters, as in EUR")
         })?;
         ensure(policy.minimum_run_ms <= MAX_MINIMUM_RUN_MS, || {
@@ -153,8 +152,7 @@ impl State {
             policy.reservation_after_ms <= MAX_RESERVATION_AFTER_MS,
             || {
                 let seconds = policy.reservation_after_ms / 1000;
-                let message =
-                    format!("a wait of {seconds} s before devices are kept is out of range");
+                let message = format!("a reservation delay of {seconds} s is out of range");
                 Rejection::invalid(message).allowed("0 s to 30 d")
             },
         )?;
@@ -163,11 +161,10 @@ impl State {
         ensure(
             half_life_ms == 0 || half_lives_ms.contains(&half_life_ms),
             || {
-                let message = format!(
-                    "a half-life of {half_life_ms} ms for what tenants held is out of range"
-                );
+                let message =
+                    format!("a fair-share half-life of {half_life_ms} ms is out of range");
                 Rejection::invalid(message)
-                    .allowed("1 min to 365 d, or 0 to count only what is held now")
+                    .allowed("1 min to 365 d, or 0 to count only current usage")
             },
         )?;
         let scheduled_prices = self.check_scheduled_prices(policy)?;
@@ -175,10 +172,10 @@ impl State {
         let waits_ms = retry.first_wait_ms..=MAX_RETRY_WAIT_MS;
         ensure(waits_ms.contains(&retry.longest_wait_ms), || {
             Rejection::invalid(format!(
-                "a wait of {} ms, at the longest {} ms, before a retry is out of range",
+                "retry backoff is out of range: initial {} ms, maximum {} ms",
                 retry.first_wait_ms, retry.longest_wait_ms
             ))
-            .allowed("0 s to 24 h, and the longest no shorter than the first")
+            .allowed("0 s to 24 h, with the maximum no less than the initial delay")
         })?;
         check_idle_policy(&policy.idle)?;
         priorities::check_classes(policy, &self.tenants)?;
@@ -208,10 +205,10 @@ impl State {
             return Ok(());
         }
         Err(Rejection::invalid(format!(
-            "a reserve of {reserve_mib} MiB of each shared GPU's memory is out of range"
+            "a memory reserve of {reserve_mib} MiB per shared GPU is out of range"
         ))
         .allowed(format!(
-            "0 to {max_mib}M, half of what the smallest GPU has"
+            "0 to {max_mib}M, half of the smallest GPU's memory"
         )))
     }
 }

@@ -47,7 +47,7 @@ impl Account {
 fn check_name(label: &str, text: &str) -> Result<(), Rejection> {
     let fits = (1..=MAX_NAME_BYTES).contains(&text.len());
     ensure(fits && !text.chars().any(char::is_control), || {
-        Rejection::invalid(format!("{label} {text:?} is not valid"))
+        Rejection::invalid(format!("invalid {label} {text:?}"))
             .allowed(format!("1 to {MAX_NAME_BYTES} bytes of text"))
     })
 }
@@ -67,17 +67,17 @@ impl State {
         self.directory.accounts.get(user).ok_or_else(|| {
             Rejection::new(
                 RejectionKind::NotFound,
-                format!("{user} has never signed on"),
+                format!("{user} has no SSO account"),
             )
-            .hint("see who has with: platform sso accounts")
+            .hint("list accounts with: platform sso accounts")
         })
     }
 
     /// The settings of sign-on, unless it is off.
     pub fn sso_settings(&self) -> Result<&SignOnSettings, Rejection> {
         self.directory.settings.as_ref().ok_or_else(|| {
-            conflict("this platform has no sign-on provider".to_owned())
-                .hint("a platform administrator sets one with: platform sso set")
+            conflict("single sign-on is not configured".to_owned())
+                .hint("a platform administrator can configure it with: platform sso set")
         })
     }
 
@@ -142,19 +142,22 @@ impl State {
         let is_covered = account.is_some_and(|account| account.covers(token));
         ensure(is_covered || !self.directory.has_name(user), || {
             conflict(format!(
-                "{user} signs on through the provider, which does not make them {} in {}",
+                "{user} is an SSO user whose groups do not grant role {} in tenant {}",
                 token.role.as_str(),
                 token.tenant
             ))
-            .hint("change their groups at the provider; give a machine a user name of its own")
+            .hint("change their groups at the identity provider; for a service, use a separate user name")
         })
     }
 
     /// Whether the settings may be changed like this. A dry run uses the same check.
     pub fn check_sso(&self, change: &SetSso) -> Result<(), Rejection> {
         ensure(change.policy_version == self.policy.version, || {
-            conflict(format!("the policy is at version {}", self.policy.version))
-                .hint("look again with: platform sso show")
+            conflict(format!(
+                "the policy has changed to version {}",
+                self.policy.version
+            ))
+            .hint("see the current settings with: platform sso show")
         })?;
         let Some(settings) = &change.settings else {
             return Ok(());
@@ -168,12 +171,12 @@ impl State {
         let range = MIN_TOKEN_TTL_MS..=MAX_TOKEN_TTL_MS;
         ensure(range.contains(&ttl_ms), || {
             let seconds = ttl_ms / 1000;
-            Rejection::invalid(format!("a token life of {seconds} s is out of range"))
+            Rejection::invalid(format!("a token lifetime of {seconds} s is out of range"))
                 .allowed("2 s to 24 h")
         })?;
         let rules = settings.groups.len();
         ensure((1..=MAX_GROUP_RULES).contains(&rules), || {
-            Rejection::invalid(format!("{rules} groups are mapped"))
+            Rejection::invalid(format!("invalid number of group mappings: {rules}"))
                 .allowed(format!("1 to {MAX_GROUP_RULES}"))
                 .hint("map one with: --group GROUP=TENANT:ROLE")
         })?;
@@ -182,7 +185,7 @@ impl State {
             check_name("group", group)?;
             self.admission_context(&rule.tenant)?;
             ensure(rule.role.is_user_role(), || {
-                Rejection::invalid(format!("role {} is not for people", rule.role.as_str()))
+                Rejection::invalid(format!("role {} is not a user role", rule.role.as_str()))
                     .allowed("viewer, member, tenant-admin, platform-admin")
             })?;
             let mut earlier = settings.groups[..index].iter();
@@ -230,7 +233,7 @@ impl State {
         let mut tokens = self.tokens.values();
         let is_taken = self.directory.has_name(&user) || tokens.any(|token| token.user == user);
         ensure(!is_taken, || {
-            conflict(format!("the platform has a user {user} already")).hint(&hint)
+            conflict(format!("user {user} already exists")).hint(&hint)
         })?;
         Ok(user)
     }
@@ -314,7 +317,7 @@ impl State {
     ) -> Result<&mut Account, Rejection> {
         let account = self.directory.accounts.get_mut(user);
         let account = account.filter(|one| one.active && one.confirmed_us == confirmed_us);
-        account.ok_or_else(|| conflict(format!("the account of {user} has changed meanwhile")))
+        account.ok_or_else(|| conflict(format!("the account of {user} was modified concurrently")))
     }
 
     pub(super) fn renew_account(&mut self, renewal: &RenewAccount) -> ApplyResult {
@@ -349,15 +352,15 @@ impl State {
         let named = self.directory.user_of(subject);
         if let Some(name) = named.filter(|name| self.directory.accounts.contains_key(*name)) {
             return Err(conflict(format!(
-                "subject {subject:?} signs on as {name} already"
+                "subject {subject:?} is already linked to {name}"
             )));
         }
         let mut tenants = self.tokens_of(user).map(|token| &token.tenant);
         let first = tenants.next();
         let is_one_person = tenants.all(|tenant| Some(tenant) == first);
         ensure(is_one_person || self.account(user).is_ok(), || {
-            conflict(format!("several tenants have a user {user}"))
-                .hint("assign a new name: a person who signs on needs one that nobody else has")
+            conflict(format!("user {user} exists in several tenants"))
+                .hint("choose another name: SSO user names must be unique across tenants")
         })
     }
 

@@ -368,8 +368,8 @@ impl State {
         // Gathered first: the encoder writes a few bytes at a time, for each of which the hasher has a price.
         let mut writer = std::io::BufWriter::with_capacity(64 * 1024, blake3::Hasher::new());
         self.write(&mut writer)
-            .expect("a state of maps, numbers and text always encodes");
-        let hasher = writer.into_inner().expect("a hasher takes everything");
+            .expect("the state is always serializable");
+        let hasher = writer.into_inner().expect("writes to a hasher cannot fail");
         *hasher.finalize().as_bytes()
     }
 

@@ -33,7 +33,7 @@ impl State {
         violations.extend(errors.map(|detail| violation("I6", detail)));
         violations.extend(self.verify_usage(&fresh));
         if self.derived.queues != fresh.derived.queues {
-            let detail = "runs wait in another order than after a snapshot is read".to_owned();
+            let detail = "queue order differs after reindexing".to_owned();
             violations.push(violation("I11", detail));
         }
         violations.extend(self.verify_memory_caps());
@@ -56,7 +56,7 @@ impl State {
                     || memory != grants.memory_mib
                 {
                     let detail = format!(
-                        "{name} {}: {share} thousandths and {memory} MiB granted",
+                        "{name} {}: {share} milli-GPUs and {memory} MiB granted",
                         device.id
                     );
                     violations.push(violation("I1", detail));
@@ -66,7 +66,7 @@ impl State {
             for (device, grants) in devices {
                 if grants.is_withheld != node.is_device_blocked(&device.id) {
                     let detail = format!(
-                        "{name} {}: withheld {}, and its faults say otherwise",
+                        "{name} {}: is_withheld={} does not match the device's faults",
                         device.id, grants.is_withheld
                     );
                     violations.push(violation("I1", detail));
@@ -85,7 +85,8 @@ impl State {
                     (cpu + rank.cpu_milli, memory + rank.memory_mib)
                 });
             if reserved != (node.cpu_reserved_milli, node.memory_reserved_mib) {
-                let detail = format!("{name}: CPU or memory reserved is not what members hold");
+                let detail =
+                    format!("{name}: reserved CPU or memory differs from the sum over ranks");
                 violations.push(violation("I1", detail));
             }
         }
@@ -109,7 +110,7 @@ impl State {
                     .and_then(|attempt| attempt.members.get(key.member as usize))
                     .is_some_and(|rank| rank.phase != RankPhase::Ended && rank.node == *name);
                 if !live {
-                    let detail = format!("{name}: {key:?} holds, and is not live");
+                    let detail = format!("{name}: {key:?} holds resources but is not live");
                     violations.push(violation("I2", detail));
                 }
             }
@@ -118,7 +119,7 @@ impl State {
             for attempt in run.attempts.iter().rev().skip(1) {
                 if !attempt.is_ended() {
                     let detail = format!(
-                        "{} attempt {} is live beside a later one",
+                        "{} attempt {} is still live although a later attempt exists",
                         run.id, attempt.number
                     );
                     violations.push(violation("I3", detail));
@@ -163,7 +164,7 @@ impl State {
             }
         }
         if queued != expected {
-            let detail = format!("{queued} queued, {expected} waiting");
+            let detail = format!("{queued} runs in queues, expected {expected}");
             violations.push(violation("I6", detail));
         }
         violations
@@ -175,7 +176,7 @@ impl State {
         let mut violations = Vec::new();
         if self.derived.capacity != fresh.derived.capacity {
             let detail = format!(
-                "capacity: {:?} counted, {:?}",
+                "capacity is {:?}, expected {:?}",
                 self.derived.capacity, fresh.derived.capacity
             );
             violations.push(violation("I9", detail));
@@ -183,12 +184,15 @@ impl State {
         if (&self.derived.timers, &self.derived.queues)
             != (&fresh.derived.timers, &fresh.derived.queues)
         {
-            let detail = format!("{:?} is not what the runs wait for", self.derived.timers);
+            let detail = format!(
+                "timers or queues differ after reindexing: {:?}",
+                self.derived.timers
+            );
             violations.push(violation("I6", detail));
         }
         if self.derived.preemptible != fresh.derived.preemptible {
             let detail = format!(
-                "may be stopped: {:?}, {:?}",
+                "preemptible runs are {:?}, expected {:?}",
                 self.derived.preemptible, fresh.derived.preemptible
             );
             violations.push(violation("I9", detail));
@@ -208,14 +212,14 @@ impl State {
         }
         if self.derived.model_use != fresh.derived.model_use {
             let detail = format!(
-                "of models: {:?} counted, {:?} granted",
+                "usage by GPU model: {:?} counted, {:?} granted",
                 self.derived.model_use, fresh.derived.model_use
             );
             violations.push(violation("I9", detail));
         }
         if self.derived.memory_sums_mib != fresh.derived.memory_sums_mib {
             let detail = format!(
-                "memory in sum: {:?} counted, {:?} granted",
+                "total GPU memory: {:?} counted, {:?} granted",
                 self.derived.memory_sums_mib, fresh.derived.memory_sums_mib
             );
             violations.push(violation("I13", detail));
@@ -225,7 +229,7 @@ impl State {
                 .last_attempt()
                 .map_or(0, |attempt| attempt.borrowed_milli);
             if recorded > 0 && !run.spec.preemptible {
-                let detail = format!("{}: borrows, and could not give it back", run.id);
+                let detail = format!("{}: borrows quota but is not preemptible", run.id);
                 violations.push(violation("I9", detail));
             }
         }
@@ -268,7 +272,10 @@ impl State {
                 .flat_map(|m| &m.devices)
             {
                 if grant.memory_mib > requested {
-                    let detail = format!("{id}: {} MiB granted of {requested}", grant.memory_mib);
+                    let detail = format!(
+                        "{id}: {} MiB granted, {requested} requested",
+                        grant.memory_mib
+                    );
                     violations.push(violation("I13", detail));
                 }
             }

@@ -83,7 +83,7 @@ impl CommandHandler for ChangeSupport {
                 if !is_buddy && !support.volunteers.contains(user) {
                     let message = format!("{user} is neither a volunteer nor a buddy");
                     return Err(Rejection::new(RejectionKind::NotFound, message)
-                        .hint("see who is with: platform people buddy"));
+                        .hint("list buddies with: platform people buddy"));
                 }
                 support.volunteers.retain(|volunteer| volunteer != user);
                 support.buddies.retain(|pair| pair.buddy != *user);
@@ -103,8 +103,8 @@ impl CommandHandler for ChangeSupport {
                 support.pair(user, buddy, now_us)
             }
             Self::AddEntry(_) if support.calendar.len() >= MAX_EVENTS => {
-                return Err(Rejection::refused(format!("the calendar has {MAX_EVENTS} events already"))
-                    .hint("see the past ones with: platform calendar list --all; then: platform calendar remove ID"));
+                return Err(Rejection::refused(format!("the calendar already has {MAX_EVENTS} events"))
+                    .hint("list past events with: platform calendar list --all; then: platform calendar remove ID"));
             }
             Self::AddEntry(entry) => {
                 support.last_entry += 1;

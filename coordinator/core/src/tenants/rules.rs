@@ -21,7 +21,7 @@ impl State {
         if self.tenants.contains_key(name) {
             return Err(Rejection::new(
                 RejectionKind::Conflict,
-                format!("tenant {name} exists already"),
+                format!("tenant {name} already exists"),
             )
             .hint(format!("see it with: platform tenants show {name}")));
         }
@@ -112,7 +112,7 @@ impl State {
                 .take_while(|above| above != &name.as_str())
                 .collect();
             return Err(Rejection::refused(format!(
-                "tenant {name} cannot be under {parent}: the tree would be a circle, {name} under {} under {name}",
+                "moving tenant {name} under {parent} would create a cycle: {name} under {} under {name}",
                 cycle.join(" under ")
             ))
             .hint("see the tree with: platform tenants list"));
@@ -150,7 +150,7 @@ impl State {
                     format!("tenant {name} has no exception {label}"),
                 )
                 .hint(format!(
-                    "see those it has with: platform tenants show {name}"
+                    "list its exceptions with: platform tenants show {name}"
                 )));
             }
             None => None,
@@ -189,7 +189,7 @@ fn check_depth(name: &TenantName, parent: &TenantName, levels: usize) -> Result<
         return Ok(());
     }
     Err(Rejection::refused(format!(
-        "tenant {name} under {parent} makes a tree of {levels} levels"
+        "tenant {name} under {parent} would make the hierarchy {levels} levels deep"
     ))
     .allowed(format!("up to {MAX_TENANT_DEPTH} levels")))
 }

@@ -215,7 +215,7 @@ impl History {
         assert_eq!(
             self.exported_charge + rows.iter().map(charge).sum::<u128>(),
             self.charged,
-            "a moment was not charged at its price"
+            "ledger charges differ from the expected charges"
         );
         let by_run: u128 = self
             .world
@@ -225,7 +225,10 @@ impl History {
             .flat_map(|run| costs::run_ledger_rows(run, self.world.now_us))
             .map(|row| row.gpu_milli_us())
             .sum();
-        assert_eq!(by_run, self.integral, "the runs' own rows do not add up");
+        assert_eq!(
+            by_run, self.integral,
+            "per-run usage differs from the total"
+        );
     }
 
     fn pick_run(&self, pick: u8) -> Option<RunId> {
@@ -268,7 +271,7 @@ impl History {
     fn plan(&mut self) -> Plan {
         let reused = self.planner.plan(&self.world.state, self.world.now_us);
         let fresh = plan(&self.world.state, self.world.now_us);
-        assert_eq!(reused, fresh, "a kept planner and a new one disagree");
+        assert_eq!(reused, fresh, "reused and new planners disagree");
         reused
     }
 
@@ -298,13 +301,13 @@ impl History {
         for event in self.apply(Command::Place(commands::Place { placements })) {
             assert!(
                 matches!(event, Event::RunPlaced { .. }),
-                "a fresh plan was refused: {event:?}"
+                "a fresh plan was rejected: {event:?}"
             );
         }
         for event in self.apply(Command::Preempt(commands::Preempt { preemptions })) {
             assert!(
                 matches!(event, Event::RunStopping { .. }),
-                "a fresh plan was refused: {event:?}"
+                "a fresh plan was rejected: {event:?}"
             );
         }
     }
@@ -388,7 +391,11 @@ impl History {
                     node,
                     members: vec![report],
                 }));
-                assert_eq!(&before, self.world.state.runs(), "a stale report wrote");
+                assert_eq!(
+                    &before,
+                    self.world.state.runs(),
+                    "a stale report changed a run"
+                );
                 return;
             }
             Step::Cancel(pick) => {
@@ -671,8 +678,8 @@ proptest! {
         let mut from_snapshot = None;
         for (position, entry) in entries.iter().enumerate() {
             if position == cut {
-                let bytes = rmp_serde::to_vec_named(&replayed).expect("a state encodes");
-                from_snapshot = Some(State::read(&mut bytes.as_slice()).expect("and decodes"));
+                let bytes = rmp_serde::to_vec_named(&replayed).expect("encode state");
+                from_snapshot = Some(State::read(&mut bytes.as_slice()).expect("decode state"));
             }
             let events = replayed.apply(position as u64 + 1, entry);
             if let Some(state) = &mut from_snapshot {
@@ -682,7 +689,7 @@ proptest! {
         prop_assert_eq!(replayed.digest(), history.world.state.digest());
         if let Some(state) = from_snapshot {
             prop_assert_eq!(state.digest(), history.world.state.digest());
-            prop_assert_eq!(&state, &history.world.state, "what is derived, too");
+            prop_assert_eq!(&state, &history.world.state, "derived indexes differ");
         }
 
         // After everything has healed every run reaches an end (I6): each round ends all that is

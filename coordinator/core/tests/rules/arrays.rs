@@ -19,7 +19,7 @@ fn elements(world: &World, array: ArrayId) -> Vec<RunId> {
 
 fn after(dependency: String, spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec {
-        after: vec![dependency.parse().expect("a dependency")],
+        after: vec![dependency.parse().expect("valid dependency")],
         ..spec
     }
 }
@@ -57,8 +57,8 @@ fn array_elements_are_separate_runs_sharing_one_spec() {
             .all(|run| std::sync::Arc::ptr_eq(&world.run(*run).spec, first))
     );
     // They share it again when read back.
-    let bytes = rmp_serde::to_vec_named(&world.state).expect("a state encodes");
-    let decoded: State = rmp_serde::from_slice(&bytes).expect("and decodes");
+    let bytes = rmp_serde::to_vec_named(&world.state).expect("encode state");
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("decode state");
     assert_eq!(decoded, world.state);
     let first = &decoded.runs()[&runs[0]].spec;
     assert!(
@@ -78,7 +78,7 @@ fn enforces_array_concurrency_limit() {
     // Whatever a planner proposes.
     assert_eq!(
         world.try_place(placement(runs[3], 1, &[("node-1", &[5])])),
-        Err("the run does not wait".to_owned())
+        Err("the run is not queued".to_owned())
     );
     world.end(runs[1], 0, DONE);
     assert_eq!(world.plan_and_place(), [runs[3]]);
@@ -96,17 +96,14 @@ fn enforces_array_concurrency_limit() {
 fn rejects_invalid_array_ranges() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     for (array, message) in [
-        (
-            "0-99%0",
-            "with 0 elements at once the array would never start",
-        ),
+        ("0-99%0", "invalid array concurrency: 0"),
         ("5-3", "the range 5-3 is empty"),
         ("0-9:0", "the step of 0-9:0 is 0"),
-        ("0-10000", "10001 elements are asked for"),
-        ("0-999999", "1000000 elements are asked for"),
-        ("0-4294967295", "4294967296 elements are asked for"),
-        ("1,3,1", "index 1 is named twice"),
-        ("0-5,5-9", "index 5 is named twice"),
+        ("0-10000", "invalid array size: 10001 elements"),
+        ("0-999999", "invalid array size: 1000000 elements"),
+        ("0-4294967295", "invalid array size: 4294967296 elements"),
+        ("1,3,1", "duplicate index 1"),
+        ("0-5,5-9", "duplicate index 5"),
     ] {
         let rejection = world.reject(submit_array(array, gpus(1)));
         assert_eq!(
@@ -222,7 +219,7 @@ fn array_dependency_waits_for_all_elements_or_first_failure() {
             assert_eq!(
                 rejection.message,
                 format!(
-                    "{array} has 1 element without success already, so what follows its success can never start"
+                    "{array} has 1 element without success, so a run that depends on its success can never start"
                 )
             );
         }
@@ -276,12 +273,12 @@ fn explain_reports_running_array_elements() {
     world.plan_and_place();
     let waiting = explain(&world.state, world.run(runs[5]));
     assert_eq!(waiting.tier, WaitKind::Held);
-    assert_eq!(waiting.summary, "2 of 3 of its array run");
+    assert_eq!(waiting.summary, "array concurrency limit: 2 of 3 running");
     assert_eq!(
         waiting.reasons,
         [
-            "1 of its array are queued and go first",
-            "2 of its array are held before it"
+            "array elements queued ahead of it: 1",
+            "array elements held ahead of it: 2"
         ]
     );
 }
@@ -308,7 +305,7 @@ fn sweep_validates_and_substitutes_parameters() {
                 ..ArrayRequest::default()
             }),
             tenant: TenantName::default_tenant(),
-            user: UserName::new("ana").expect("a good name"),
+            user: UserName::new("ana").expect("valid name"),
             role: None,
         })
     };
@@ -338,16 +335,22 @@ fn sweep_validates_and_substitutes_parameters() {
         ),
         (vec![named("a b")], "parameter \"a b\" is not valid"),
         (vec![named("")], "parameter \"\" is not valid"),
-        (vec![BTreeMap::new()], "0 parameters are swept"),
+        (
+            vec![BTreeMap::new()],
+            "invalid number of sweep parameters: 0",
+        ),
         (
             vec![text("x".repeat(1024 * 1024))],
             "the parameters of the sweep take 1048577 bytes",
         ),
         (
             vec![text("\0".to_owned())],
-            "a value of parameter \"a\" holds a NUL byte",
+            "a value of parameter \"a\" contains a NUL byte",
         ),
-        (vec![named("a"); 10_001], "10001 elements are asked for"),
+        (
+            vec![named("a"); 10_001],
+            "invalid array size: 10001 elements",
+        ),
     ] {
         assert_eq!(world.reject(sweep(parameters)).message, message);
     }
@@ -369,7 +372,7 @@ fn rejects_oversized_command_after_substitution() {
             ..ArrayRequest::default()
         }),
         tenant: TenantName::default_tenant(),
-        user: UserName::new("ana").expect("a good name"),
+        user: UserName::new("ana").expect("valid name"),
         role: None,
     }));
     assert_eq!(
@@ -388,7 +391,7 @@ fn array_cost_is_sum_of_element_costs() {
         world.end(run, 0, DONE);
     }
     let rows = world.ledger();
-    let progress = world.state.array_progress(array).expect("a line");
+    let progress = world.state.array_progress(array).expect("array exists");
     assert_eq!(
         progress.gpu_milli_us(),
         rows.iter().map(LedgerRow::gpu_milli_us).sum::<u128>()

@@ -40,7 +40,7 @@ fn set(world: &mut World, budget: Budget) {
 }
 
 fn spent_micro(world: &World, name: &str) -> u64 {
-    let account = world.state.budget(name).expect("it is set");
+    let account = world.state.budget(name).expect("budget exists");
     account
         .meter
         .forecast(&account.budget, world.now_us)
@@ -87,13 +87,13 @@ fn exhausted_budget_blocks_new_runs_until_next_period() {
     assert_eq!(
         world.plan_and_place(),
         [cpu_only],
-        "what costs nothing starts"
+        "CPU-only runs still start"
     );
     world.end(running, 0, EndKind::Exited { code: 0 });
-    assert_eq!(world.plan_and_place(), [], "room alone does not start it");
+    assert_eq!(world.plan_and_place(), [], "still blocked by the budget");
     let error = world
         .try_place(placement(queued, 1, &[("node-1", &[0, 1])]))
-        .expect_err("it is spent");
+        .expect_err("budget is exhausted");
     assert!(error.starts_with("budget all of tenant default stops new runs"));
     let waiting = explain(&world.state, world.run(queued));
     assert_eq!(waiting.tier, WaitKind::OverBudget);
@@ -108,7 +108,7 @@ fn exhausted_budget_blocks_new_runs_until_next_period() {
     assert!(world.state.has_due_cost_event(world.now_us));
     world.accept(Command::Tick);
     assert_eq!(spent_micro(&world, "all"), 0);
-    assert_eq!(world.plan_and_place().len(), 1, "February begins");
+    assert_eq!(world.plan_and_place().len(), 1, "new period unblocks runs");
 }
 
 #[test]
@@ -135,13 +135,17 @@ fn threshold_is_audited_once_per_period_and_warns_submitters() {
     assert_eq!(
         warnings(&mut world),
         [
-            "budget all of tenant default: 50 % is spent, 5.00 of 10.00 USD, in the week from 1970-01-01 UTC; at this rate it is spent on 1970-01-01 04:00 UTC"
+            "budget all of tenant default: 50 % is spent, 5.00 of 10.00 USD, in the week from 1970-01-01 UTC; at this rate it runs out on 1970-01-01 04:00 UTC"
         ]
     );
     advance(&mut world, HOUR_US);
     advance(&mut world, HOUR_US);
     assert_eq!(audited(&world), [warn.clone(), reached.clone()]);
-    assert_eq!(warnings(&mut world).len(), 1, "it warns and does not stop");
+    assert_eq!(
+        warnings(&mut world).len(),
+        1,
+        "should warn without blocking"
+    );
     // The platform was down over two ends of weeks: each crossing of the week that is now is told.
     advance(&mut world, 14 * 24 * HOUR_US);
     assert_eq!(
@@ -192,7 +196,7 @@ fn run_is_charged_to_tag_and_ancestor_budgets() {
     assert_eq!(
         world.plan_and_place(),
         [free],
-        "a spent tag stops its own runs and nobody else's of the line"
+        "an exhausted tag budget should block only runs with that tag"
     );
     assert_eq!(
         explain(&world.state, world.run(late)).tier,
@@ -220,22 +224,15 @@ fn new_budget_includes_earlier_spend_in_period() {
     world.plan_and_place();
     world.now_us += HOUR_US;
     let queued = world.submit(gpus(2));
-    let preview = world
-        .state
-        .preview_budget(&hours(3))
-        .expect("it may be set so");
+    let preview = world.state.preview_budget(&hours(3)).expect("valid budget");
     assert_eq!(world.state.runs_blocked_by(&preview), [queued]);
-    let larger = world.state.preview_budget(&hours(4)).expect("and so");
+    let larger = world.state.preview_budget(&hours(4)).expect("valid budget");
     assert_eq!(world.state.runs_blocked_by(&larger), Vec::<RunId>::new());
     set(&mut world, hours(3));
     assert_eq!(spent_micro(&world, "all"), 7_500_000);
-    assert_eq!(audited(&world).len(), 2, "both at once");
+    assert_eq!(audited(&world).len(), 2, "both thresholds are crossed");
     set(&mut world, hours(4));
-    assert_eq!(
-        audited(&world).len(),
-        2,
-        "what is still so is not told again"
-    );
+    assert_eq!(audited(&world).len(), 2, "a crossing is audited only once");
     assert!(
         !world
             .state
@@ -260,7 +257,7 @@ fn new_budget_includes_earlier_spend_in_period() {
     assert_eq!(
         spent_micro(&world, "once"),
         2_500_000,
-        "from the day it was first set on"
+        "spend counts from the budget's creation"
     );
     world.accept(Command::RemoveBudget(commands::RemoveBudget {
         name: "all".to_owned(),
@@ -353,7 +350,7 @@ fn rejects_invalid_budgets() {
                 warn_at_percent: 101,
                 ..hours(1)
             },
-            "a warning at 101 % is out of range",
+            "warning threshold 101 % is out of range",
         ),
         (
             Budget {

@@ -68,7 +68,7 @@ impl Cluster {
     fn reject(&mut self, command: Command) -> String {
         match self.apply(command) {
             Event::Rejected { refusal: rejection } => rejection.message,
-            other => panic!("{other:?} where a refusal was due"),
+            other => panic!("expected a rejection, got {other:?}"),
         }
     }
 }
@@ -101,7 +101,7 @@ fn join_token_enforces_role_and_expiry() {
     let error = cluster.reject(join("x", None, 1));
     assert_eq!(error, "the join token is unknown, used or expired");
     let error = cluster.reject(token(Joiner::Coordinator, 2 * HOUR_US + 1));
-    assert_eq!(error, "the join token's time is out of range");
+    assert_eq!(error, "the join token's expiry is out of range");
     cluster.accept(token(Joiner::Agent { node: node.clone() }, 2 * HOUR_US));
     cluster.accept(join("seven", None, 1));
     let holder = CredentialHolder::Agent { node: node.clone() };
@@ -178,7 +178,7 @@ fn cluster_feature_level_never_decreases() {
     let error = cluster.reject(join("second", Some("two:7477"), 0));
     assert_eq!(
         error,
-        "this program supports feature level 0, and the cluster is at 1"
+        "this version supports feature level 0, but the cluster is at 1"
     );
     cluster.accept(Command::SetCoordinator(commands::SetCoordinator {
         id: 1,

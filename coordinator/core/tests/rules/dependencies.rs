@@ -13,7 +13,7 @@ fn after(dependencies: &[&str], spec: WorkloadSpec) -> WorkloadSpec {
     WorkloadSpec {
         after: dependencies
             .iter()
-            .map(|text| text.parse().expect("a dependency"))
+            .map(|text| text.parse().expect("valid dependency"))
             .collect(),
         ..spec
     }
@@ -129,7 +129,7 @@ fn ended_dependencies_are_resolved_at_submission() {
         assert_eq!(rejection.kind, RejectionKind::Refused);
         assert_eq!(
             rejection.message,
-            format!("{run} has {outcome} already, so what follows its success can never start")
+            format!("{run} has {outcome}, so a run that depends on its success can never start")
         );
     }
 }
@@ -173,7 +173,7 @@ fn limits_dependencies_to_one_hundred() {
     let first = any(world.submit(gpus(1)));
     world.submit(after(&[first.as_str(); 100], gpus(1)));
     let rejection = world.reject(submit(after(&[first.as_str(); 101], gpus(1))));
-    assert_eq!(rejection.message, "the run is to follow 101 others");
+    assert_eq!(rejection.message, "too many dependencies: 101");
     assert_eq!(rejection.allowed.as_deref(), Some("at most 100"));
 }
 
@@ -243,14 +243,14 @@ fn explain_lists_pending_dependencies() {
     assert_eq!(
         waiting.reasons,
         [
-            format!("{second}:any (train) is held itself"),
+            format!("{second}:any (train) is also held"),
             format!("{first}:ok (train) is queued")
         ]
     );
     assert_eq!(
         waiting.hint,
         Some(format!(
-            "see what that waits for: platform runs explain {second}"
+            "check the dependency: platform runs explain {second}"
         ))
     );
 }

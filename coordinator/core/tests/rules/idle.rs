@@ -61,7 +61,7 @@ fn idle_run_is_warned_with_cost_then_cancelled() {
     assert_eq!(
         world.state.idle_notice(world.run(run)).as_deref(),
         Some(
-            "the GPUs of run-1 have idled since 1970-01-01 00:00 UTC, which has cost 1.25 USD until now; the run is stopped at 1970-01-01 02:00 UTC unless they are used, or it is justified with: platform runs justify run-1 --reason TEXT"
+            "the GPUs of run-1 have been idle since 1970-01-01 00:00 UTC, which has cost 1.25 USD so far; the run will be stopped at 1970-01-01 02:00 UTC unless it uses them, or you justify it with: platform runs justify run-1 --reason TEXT"
         )
     );
     assert_eq!(world.state.idle_stop_at_us(world.run(run)), Some(at(120)));
@@ -69,7 +69,7 @@ fn idle_run_is_warned_with_cost_then_cancelled() {
     assert_eq!(
         world.accept(idle(run, since_us, at(60))),
         [],
-        "said already"
+        "the warning should not be repeated"
     );
     world.now_us = at(120);
     let events = world.accept(idle(run, since_us, at(120)));
@@ -105,7 +105,7 @@ fn gpu_activity_clears_idle_warning() {
     assert!(world.state.idle_notice(world.run(run)).is_some());
     world.accept(used(run));
     assert_eq!(world.attempt(run).idle, None);
-    assert_eq!(world.accept(used(run)), [], "nothing that an audit names");
+    assert_eq!(world.accept(used(run)), [], "a duplicate report is a no-op");
     // Idle again: its time begins anew.
     let since_us = world.now_us;
     world.now_us += 10 * MINUTE_US;
@@ -128,7 +128,7 @@ fn justification_defers_idle_stop_until_expiry() {
     assert_eq!(justification.reason, "shown to a customer");
     assert_eq!(justification.until_us, at(330));
     let audit = world.audit();
-    let last = audit.last().expect("an entry");
+    let last = audit.last().expect("audit entry");
     assert_eq!(
         (last.action.as_str(), last.subject.as_str()),
         ("run.justify", "run-1")
@@ -153,7 +153,7 @@ fn rejects_justification_outside_policy() {
     let rejection = world.reject(justify(run, "for long", Some(2 * day_ms)));
     assert_eq!(
         rejection.message,
-        "a justification for 48 h is not within the policy"
+        "the policy does not allow a justification for 48 h"
     );
     assert_eq!(rejection.allowed.as_deref(), Some("up to 24 h"));
     let table = [
@@ -175,7 +175,7 @@ fn rejects_justification_outside_policy() {
     let rejection = world.reject(justify(run, "why not", None));
     assert_eq!(
         rejection.allowed.as_deref(),
-        Some("none: the policy takes no justification")
+        Some("none: the policy does not allow justifications")
     );
     world.end(run, 0, EndKind::Exited { code: 0 });
     assert_eq!(
@@ -202,7 +202,7 @@ fn ignores_invalid_or_stale_idle_reports() {
     });
     let table = [
         ("before it started", idle(run, began_us - 1, now_us)),
-        ("in time to come", idle(run, began_us, now_us + 1)),
+        ("in the future", idle(run, began_us, now_us + 1)),
         ("backwards", idle(run, now_us, began_us)),
         ("another attempt", other_attempt),
         ("no such run", idle(RunId(77), began_us, now_us)),
@@ -215,7 +215,7 @@ fn ignores_invalid_or_stale_idle_reports() {
     assert_eq!(
         world.accept(idle(run, began_us, now_us)),
         [],
-        "it stops already"
+        "the run is already stopping"
     );
 }
 
@@ -294,7 +294,7 @@ fn idle_state_survives_snapshot() {
     world.now_us += 30 * MINUTE_US;
     world.accept(idle(run, since_us, world.now_us));
     world.accept(justify(run, "a demonstration", None));
-    let bytes = rmp_serde::to_vec_named(&world.state).expect("it encodes");
-    let decoded: State = rmp_serde::from_slice(&bytes).expect("it decodes");
+    let bytes = rmp_serde::to_vec_named(&world.state).expect("encode state");
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("decode state");
     assert_eq!(decoded, world.state);
 }

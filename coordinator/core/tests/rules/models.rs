@@ -11,7 +11,7 @@ fn version_numbers_are_never_reused() {
     let mut world = World::new();
     let command = |tenant: &str, last_known| {
         Command::NumberModel(commands::NumberModel {
-            model: ModelName::new("churn").expect("a good name"),
+            model: ModelName::new("churn").expect("valid name"),
             tenant: tenant_name(tenant),
             run: "run-1".to_owned(),
             last_known,

@@ -31,13 +31,13 @@ fn repeated_idempotency_key_returns_cached_response() {
     let again = world.apply_entry(keyed(&world, "k1", submit(gpus(1))));
     assert_eq!(first, again);
     assert_eq!(world.state.runs().len(), 1);
-    assert_eq!(world.state.outbox().len(), outbox, "and audited once");
+    assert_eq!(world.state.outbox().len(), outbox, "no second audit entry");
     world.now_us += 1;
     world.apply_entry(keyed(&world, "k1", submit(gpus(1))));
     assert_eq!(
         world.state.runs().len(),
         2,
-        "a day later the key is free again"
+        "the key should expire after a day"
     );
 }
 
@@ -139,7 +139,7 @@ fn gang_ledger_with_retries_is_exact_to_the_microsecond() {
     assert_eq!(
         world.state.open_ledger_rows(world.now_us).len(),
         1,
-        "one member still holds"
+        "one rank is still live"
     );
     world.end(run, 1, EndKind::Exited { code: 0 });
     let rows: Vec<_> = world
@@ -184,7 +184,7 @@ fn gang_ledger_with_retries_is_exact_to_the_microsecond() {
     let mut from_outbox = world.ledger();
     from_run.sort_by_key(|row| (row.attempt, row.member));
     from_outbox.sort_by_key(|row| (row.attempt, row.member));
-    assert_eq!(from_run, from_outbox, "the run's own page says the same");
+    assert_eq!(from_run, from_outbox, "run and outbox ledgers differ");
 }
 
 /// Ends a run's only member as a node does that has held it for so long.
@@ -219,7 +219,13 @@ fn run_is_charged_until_actual_end_not_report_time() {
             .gpu_hour_price_micro
             .insert("A100-80G".to_owned(), 9_000_000);
     });
-    assert!(world.state.budget("all").expect("it is set").blocks_runs());
+    assert!(
+        world
+            .state
+            .budget("all")
+            .expect("budget exists")
+            .blocks_runs()
+    );
     world.now_us += HOUR_US;
     end_after(&mut world, run, HOUR_US);
     let rows: Vec<_> = world
@@ -231,14 +237,14 @@ fn run_is_charged_until_actual_end_not_report_time() {
     let attempt = world.attempt(run);
     assert_eq!(attempt.started_us, Some(placed_us));
     assert_eq!(attempt.ended_us, Some(placed_us + HOUR_US));
-    let account = world.state.budget("all").expect("it is set");
+    let account = world.state.budget("all").expect("budget exists");
     assert_eq!(
         account.meter.spent(world.now_us),
         2_500_000 * CHARGE_PER_MICRO
     );
     assert!(
         !account.blocks_runs() && !account.meter.warned,
-        "others may start"
+        "the budget should no longer block or warn"
     );
     // An agent of an older release measures nothing, and none holds a run for longer than it was placed.
     for held_us in [None, Some(u64::MAX)] {
@@ -283,7 +289,11 @@ fn forward_clock_jump_does_not_overcharge_live_run() {
         rows.iter().map(|row| row.cost_micro()).sum()
     };
     world.now_us += HOUR_US;
-    assert_eq!(report_held(&mut world, HOUR_US), [], "nothing is new");
+    assert_eq!(
+        report_held(&mut world, HOUR_US),
+        [],
+        "no correction is needed"
+    );
     world.now_us += YEAR_US;
     world.set_policy(|policy| {
         policy
@@ -291,10 +301,22 @@ fn forward_clock_jump_does_not_overcharge_live_run() {
             .insert("A100-80G".to_owned(), 5_000_000);
     });
     world.now_us += HOUR_US;
-    assert!(world.state.budget("once").expect("it is set").blocks_runs());
+    assert!(
+        world
+            .state
+            .budget("once")
+            .expect("budget exists")
+            .blocks_runs()
+    );
     assert_eq!(report_held(&mut world, 2 * HOUR_US).len(), 1);
     assert_eq!(cost_micro(&world), 7_500_000, "an hour at each price");
-    assert!(!world.state.budget("once").expect("it is set").blocks_runs());
+    assert!(
+        !world
+            .state
+            .budget("once")
+            .expect("budget exists")
+            .blocks_runs()
+    );
     world.now_us += HOUR_US;
     assert_eq!(cost_micro(&world), 12_500_000);
     end_after(&mut world, run, 3 * HOUR_US);
@@ -340,7 +362,7 @@ fn tick_is_due_every_minute_while_runs_are_active() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let later = |world: &World, us: u64| world.state.needs_billing_tick(world.state.time_us() + us);
     let run = world.submit(gpus(1));
-    assert!(!later(&world, DAY_US), "nothing is held");
+    assert!(!later(&world, DAY_US), "no run is active");
     world.plan_and_place();
     assert!(!later(&world, MINUTE_US - 1));
     assert!(later(&world, MINUTE_US));
@@ -348,7 +370,7 @@ fn tick_is_due_every_minute_while_runs_are_active() {
     let audited = world.audit().len();
     world.apply(Command::Tick);
     assert!(!later(&world, MINUTE_US - 1));
-    assert_eq!(world.audit().len(), audited, "it is no change");
+    assert_eq!(world.audit().len(), audited, "a tick is not audited");
     world.end(run, 0, EndKind::Exited { code: 0 });
     assert!(!later(&world, DAY_US));
 }
@@ -410,7 +432,7 @@ fn ledger_rows_split_at_price_changes() {
     assert_eq!(
         world.state.policy().version,
         version + 1,
-        "whoever read it before reads it again"
+        "a scheduled price should increment the policy version"
     );
     world.end(long, 0, EndKind::Exited { code: 0 });
     world.end(other, 0, EndKind::Exited { code: 0 });
@@ -430,7 +452,7 @@ fn ledger_rows_split_at_price_changes() {
     assert_eq!(rows[6..], [(hour(0) - HOUR_US, hour(3), 1_600_000)]);
     let mut own = run_ledger_rows(world.run(long), world.now_us);
     own.extend(run_ledger_rows(world.run(other), world.now_us));
-    assert_eq!(own, world.ledger(), "the run's own page says the same");
+    assert_eq!(own, world.ledger(), "run and outbox ledgers differ");
 }
 
 #[test]
@@ -447,7 +469,7 @@ fn rejects_invalid_scheduled_prices() {
     for (prices, prefix) in [
         (
             vec![scheduled(world.now_us, "T4-16G")],
-            "the price of T4-16G cannot be in effect from 2027-01-01 UTC: that has passed",
+            "the price of T4-16G cannot take effect at 2027-01-01 UTC: that is in the past",
         ),
         (
             vec![scheduled(later, "T4-16G"), scheduled(later, "T4-16G")],
@@ -456,7 +478,7 @@ fn rejects_invalid_scheduled_prices() {
         (vec![scheduled(later, "")], "GPU model \"\" is not valid"),
         (
             (1..=513).map(|n| scheduled(later + n, "T4-16G")).collect(),
-            "513 prices to come are too many",
+            "too many scheduled prices: 513",
         ),
     ] {
         let mut policy = world.state.policy().clone();
@@ -524,7 +546,7 @@ fn audit_chain_detects_tampering() {
     for (number, tamper) in tamperings.iter().enumerate() {
         let mut copy = chain.clone();
         tamper(&mut copy);
-        assert!(!verifies(&copy), "tampering {number} went unseen");
+        assert!(!verifies(&copy), "tampering {number} was not detected");
     }
 }
 
@@ -565,7 +587,7 @@ fn audit_log_omits_environment_values() {
         environment: [("TOKEN".to_owned(), "hunter2".to_owned())].into(),
         ..spec()
     });
-    let entry = world.audit().pop().expect("an entry");
+    let entry = world.audit().pop().expect("audit entry");
     assert_eq!(
         (entry.action.as_str(), entry.subject.as_str()),
         ("run.submit", "run-1")
@@ -606,7 +628,7 @@ fn truncates_audit_detail_at_char_boundary() {
         node: node_name("node-1"),
         reason: "é".repeat(5_000),
     }));
-    let entry = world.audit().pop().expect("an entry");
+    let entry = world.audit().pop().expect("audit entry");
     assert!(entry.detail.len() < 2_010 && entry.detail.ends_with('…'));
 }
 
@@ -616,7 +638,7 @@ fn noop_commands_are_not_audited() {
     let before = world.state.outbox().len();
     world
         .try_place(placement(RunId(9), 1, &[]))
-        .expect_err("unknown");
+        .expect_err("unknown run");
     world.reject(submit(gpus(99)));
     world.apply(Command::Place(commands::Place { placements: vec![] }));
     assert_eq!(world.state.outbox().len(), before);
@@ -657,8 +679,8 @@ fn replay_and_snapshot_preserve_state_digest() {
         other.apply(index, entry);
     }
     assert_eq!(world.state.digest(), other.digest());
-    let bytes = rmp_serde::to_vec_named(&world.state).expect("it encodes");
-    let decoded: State = rmp_serde::from_slice(&bytes).expect("it decodes");
+    let bytes = rmp_serde::to_vec_named(&world.state).expect("encode state");
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("decode state");
     assert_eq!(decoded, world.state);
     assert_eq!(decoded.digest(), world.state.digest());
 }

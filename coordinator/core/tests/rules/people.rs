@@ -65,7 +65,7 @@ fn only_first_import_can_backdate_entries() {
     assert_eq!(
         *world.state.roster(),
         before,
-        "the same file changes nothing"
+        "repeating an import should be a no-op"
     );
     world.accept(import(&[row("b", 5, Some(9_000_000))], false));
     assert_eq!(
@@ -75,7 +75,7 @@ fn only_first_import_can_backdate_entries() {
     assert_eq!(
         tenures(&world, "a"),
         [(0, None)],
-        "without replace the others stay"
+        "unlisted people should remain without `replace`"
     );
 }
 
@@ -109,11 +109,11 @@ fn one_invalid_row_rejects_entire_import() {
     let shared: fn(&mut PersonDetails) = |details| details.os_users = vec!["ubuntu".to_owned()];
     let good = row("a", 0, None);
     for (people, message) in [
-        (vec![], "lists nobody"),
+        (vec![], "is empty"),
         (vec![good.clone(), good.clone()], "a is listed twice"),
         (
             vec![good.clone(), row("b", 9, Some(9))],
-            "b leaves before joining",
+            "the leave date of b is not after the join date",
         ),
         (
             vec![with("a", shared), with("b", shared)],
@@ -151,7 +151,7 @@ fn removed_note_number_is_not_reused() {
     world.reject(Command::RemoveNote(RemoveNote { number: 1 }));
     assert!(
         !world.state.roster().is_empty(),
-        "a snapshot keeps the number"
+        "the note counter must be stored in snapshots"
     );
     assert_eq!(world.accept(add(1)), [Event::NoteAdded { number: 2 }]);
 }

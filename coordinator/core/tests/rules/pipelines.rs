@@ -127,12 +127,12 @@ fn step_cache_respects_tenant_environment_and_freshness() {
     assert_eq!(
         submit_step(&mut world, uncached()),
         again,
-        "its next attempt continues"
+        "a retry reuses the step"
     );
     assert_eq!(
         submit_step(&mut world, step(second, "a")),
         computed,
-        "a pipeline keeps the run that it has used"
+        "a pipeline should keep the step run that it already used"
     );
 }
 
@@ -152,7 +152,7 @@ fn pipeline_reuses_only_verified_cache_candidate() {
     assert_eq!(
         submit_step(&mut world, checked(first, Some(newer))),
         older,
-        "its next attempt continues"
+        "a retry should reuse the pipeline's own step"
     );
     let candidates = world.state.cache_candidates(world.run(third), "a", None);
     assert_eq!(candidates.collect::<Vec<_>>(), [newer, older]);
@@ -186,7 +186,7 @@ fn steps_survive_killed_pipeline_but_not_failed_one() {
     world.plan_and_place();
     let entries = world.audit().len();
     assert_eq!(submit_step(&mut world, step(pipeline, "a")), running);
-    assert_eq!(world.audit().len(), entries, "nothing has changed");
+    assert_eq!(world.audit().len(), entries, "no new audit entry");
 
     let queued = submit_step(&mut world, step(pipeline, "b"));
     world.end(pipeline, 0, FAILURE);

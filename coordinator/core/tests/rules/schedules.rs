@@ -227,7 +227,7 @@ fn consecutive_failures_pause_schedule_until_resumed() {
         )
     });
     advance(&mut world, 0, true);
-    assert_eq!(start(&mut world), None, "each start is admitted anew");
+    assert_eq!(start(&mut world), None, "admission should reject the run");
     let reason = world.state.auto_pause_reason(nightly(&world), world.now_us);
     assert_eq!(
         reason.as_deref(),

@@ -105,15 +105,15 @@ fn delivers_secrets_only_to_live_rank_in_current_epoch() {
     assert_eq!(delivered(&world, run, epoch), one(Some(b"aa")));
     assert_eq!(delivered(&world, run, Epoch(epoch.0 - 1)), None);
     world.accept(set("default", "HF_TOKEN", b"cc"));
+    assert_eq!(delivered(&world, run, epoch), one(Some(b"cc")), "updated");
+    world.accept(remove("HF_TOKEN"));
     assert_eq!(
         delivered(&world, run, epoch),
-        one(Some(b"cc")),
-        "a new value"
+        one(None),
+        "secret was removed"
     );
-    world.accept(remove("HF_TOKEN"));
-    assert_eq!(delivered(&world, run, epoch), one(None), "it is gone");
     world.end(run, 0, EndKind::Exited { code: 0 });
-    assert_eq!(delivered(&world, run, epoch), None, "it has ended");
+    assert_eq!(delivered(&world, run, epoch), None, "rank has ended");
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn rejects_policy_change_with_stale_version() {
     assert_eq!(rejection.kind, RejectionKind::Conflict);
     assert_eq!(
         rejection.message,
-        "the change is of policy version 1, and version 2 is in force"
+        "the change is based on policy version 1, but the current version is 2"
     );
 }
 
@@ -51,15 +51,15 @@ fn rejects_invalid_policy() {
         (|p| p.currency = "euro".to_owned(), "currency \"euro\""),
         (
             |p| p.retry.longest_wait_ms = 1,
-            "a wait of 5000 ms, at the longest 1 ms",
+            "initial 5000 ms, maximum 1 ms",
         ),
         (
             |p| p.retry.longest_wait_ms = u64::MAX,
-            "at the longest 18446744073709551615 ms",
+            "maximum 18446744073709551615 ms",
         ),
         (
             |p| p.runs.time_limit_ms = Some(0),
-            "a time limit of 0 ms for all runs",
+            "default time limit of 0 ms",
         ),
     ];
     for (change, expected) in table {
@@ -70,7 +70,7 @@ fn rejects_invalid_policy() {
         let rejection = world.reject(Command::SetPolicy(commands::SetPolicy {
             policy: Box::new(policy),
         }));
-        assert_eq!(checked, Err(rejection.clone()), "as a dry run says");
+        assert_eq!(checked, Err(rejection.clone()), "dry run should match");
         assert_eq!(rejection.kind, RejectionKind::Invalid);
         assert!(rejection.message.contains(expected), "{rejection:?}");
     }
@@ -137,7 +137,7 @@ fn tenant_and_quota_commands_validate_references() {
         parent: None,
         weight: None,
     }));
-    assert_eq!(again.message, "tenant nlp exists already");
+    assert_eq!(again.message, "tenant nlp already exists");
     assert_eq!(
         world.reject(quota("nlp", "gold", None)).kind,
         RejectionKind::NotFound
@@ -160,7 +160,7 @@ fn tokens_are_unique_and_revocable() {
     let mut world = World::new();
     let token = Token {
         id: "t-1".to_owned(),
-        user: UserName::new("ana").expect("a good name"),
+        user: UserName::new("ana").expect("valid name"),
         tenant: TenantName::default_tenant(),
         role: Role::Member,
         created_us: 0,
@@ -206,7 +206,7 @@ fn tokens_are_unique_and_revocable() {
             .audit()
             .iter()
             .all(|entry| !entry.detail.contains("aa")),
-        "no hash in the audit"
+        "the audit log must not contain token hashes"
     );
 }
 
@@ -215,7 +215,7 @@ fn invitation_issues_member_tokens_until_expiry() {
     let mut world = World::new();
     let token = |id: &str, user: &str, role: Role, expires_us: Option<u64>| Token {
         id: id.to_owned(),
-        user: UserName::new(user).expect("a good name"),
+        user: UserName::new(user).expect("valid name"),
         tenant: TenantName::default_tenant(),
         role,
         created_us: 0,
@@ -246,7 +246,7 @@ fn invitation_issues_member_tokens_until_expiry() {
     assert_eq!(rejection.kind, RejectionKind::NotFound);
     world.accept(redeem("t-1", "t-3", "ben"));
     world.accept(Command::NoteLogin(commands::NoteLogin {
-        user: UserName::new("ben").expect("a good name"),
+        user: UserName::new("ben").expect("valid name"),
     }));
     assert!(
         world

@@ -238,7 +238,7 @@ fn existing_user_name_requires_admin_link() {
     world.accept(create("old", "bob", "vision", Role::Member));
     for name in ["ana", "bob", "Not a name"] {
         let rejection = world.reject(log_in("x", "2", name, &["nlp"]));
-        assert!(rejection.hint.unwrap().contains("sign-on link"), "{name}");
+        assert!(rejection.hint.unwrap().contains("sso link"), "{name}");
     }
     world.accept(create(
         "invitation",

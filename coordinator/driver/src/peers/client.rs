@@ -167,7 +167,7 @@ impl Shared {
     fn client(&self, peer: u64) -> Result<PeerServiceClient<Channel>, Status> {
         let address = self
             .address(peer)
-            .ok_or_else(|| Status::not_found(format!("no address of coordinator {peer}")))?;
+            .ok_or_else(|| Status::not_found(format!("address of coordinator {peer} not found")))?;
         let endpoint = Endpoint::from_shared(format!("https://{address}"))
             .map_err(|error| Status::invalid_argument(error.to_string()))?
             .http2_keep_alive_interval(KEEP_ALIVE)
@@ -187,7 +187,7 @@ async fn send_loop(shared: Arc<Shared>, peer: u64, mut receiver: mpsc::Receiver<
             Err(status) => {
                 // Once for each outage, or a night of it fills the log.
                 if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(peer, code = ?status.code(), message = status.message(), "no way to a coordinator");
+                    tracing::warn!(peer, code = ?status.code(), message = status.message(), "failed to reach peer coordinator");
                 }
             }
         }
@@ -215,7 +215,7 @@ async fn run_stream(
     loop {
         tokio::select! {
             ended = &mut call => {
-                return Err(ended.err().unwrap_or_else(|| Status::unavailable("it ended the stream")));
+                return Err(ended.err().unwrap_or_else(|| Status::unavailable("peer closed the stream")));
             }
             count = receiver.recv_many(&mut pending, MAX_QUEUED_MESSAGES) => {
                 if count == 0 {
@@ -229,10 +229,10 @@ async fn run_stream(
                 for batch in into_batches(encoded.collect::<Result<Vec<_>, _>>()?) {
                     tokio::select! {
                         sent = batches.send(batch) => {
-                            sent.map_err(|_| Status::unavailable("the stream is gone"))?;
+                            sent.map_err(|_| Status::unavailable("stream to peer is closed"))?;
                         }
                         ended = &mut call => {
-                            return Err(ended.err().unwrap_or_else(|| Status::unavailable("it ended the stream")));
+                            return Err(ended.err().unwrap_or_else(|| Status::unavailable("peer closed the stream")));
                         }
                     }
                 }
@@ -266,13 +266,13 @@ async fn send_snapshot(shared: Arc<Shared>, message: Message) {
     let (peer, index) = (message.to, message.get_snapshot().get_metadata().index);
     let sent = stream_snapshot(&shared, message).await;
     match &sent {
-        Ok(()) => tracing::info!(peer, index, "a coordinator has taken a snapshot"),
+        Ok(()) => tracing::info!(peer, index, "sent snapshot to peer"),
         Err(status) => {
             tracing::warn!(
                 peer,
                 index,
                 message = status.message(),
-                "a snapshot did not arrive"
+                "failed to send snapshot to peer"
             );
             // Raft offers it again at once.
             tokio::time::sleep(RETRY_DELAY).await;
@@ -307,7 +307,7 @@ async fn stream_snapshot(shared: &Shared, message: Message) -> Result<(), Status
                 .blocking_send(SnapshotChunk { message, content })
                 .is_err()
             {
-                return Err(std::io::Error::other("the receiver has gone"));
+                return Err(std::io::Error::other("snapshot receiver disconnected"));
             }
         }
     });

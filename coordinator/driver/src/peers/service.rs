@@ -62,7 +62,7 @@ impl PeerServer {
         }) = subject
         else {
             return Err(Status::unauthenticated(
-                "only a coordinator's certificate opens this",
+                "a coordinator certificate is required",
             ));
         };
         self.check_membership(*id, credential)?;
@@ -80,7 +80,7 @@ impl PeerServer {
         });
         if !is_member {
             return Err(Status::permission_denied(format!(
-                "coordinator {id} does not belong to the cluster any more"
+                "coordinator {id} is no longer a member of the cluster"
             )));
         }
         Ok(())
@@ -92,7 +92,7 @@ fn parse(bytes: &[u8], from: u64) -> Result<Box<Message>, Status> {
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     if message.from != from {
         return Err(Status::permission_denied(format!(
-            "coordinator {from} speaks for {}",
+            "coordinator {from} sent a message that claims to be from coordinator {}",
             message.from
         )));
     }
@@ -141,7 +141,7 @@ impl PeerService for PeerServer {
         let first = parts
             .message()
             .await?
-            .ok_or_else(|| Status::invalid_argument("nothing was sent"))?;
+            .ok_or_else(|| Status::invalid_argument("empty blob stream"))?;
         let rest = parts.map_ok(|part| Bytes::from(part.content));
         let content = futures::stream::iter([Ok(Bytes::from(first.content))]).chain(rest);
         self.blobs
@@ -204,10 +204,10 @@ impl PeerService for PeerServer {
         let first = chunks
             .message()
             .await?
-            .ok_or_else(|| Status::invalid_argument("nothing was sent"))?;
+            .ok_or_else(|| Status::invalid_argument("empty snapshot stream"))?;
         let message = parse(&first.message, from)?;
         if message.get_msg_type() != MessageType::MsgSnapshot {
-            return Err(Status::invalid_argument("a snapshot was expected"));
+            return Err(Status::invalid_argument("expected a snapshot message"));
         }
         let (directory, disk) = (self.directory.clone(), Arc::clone(&self.disk));
         // The disk sets the pace: the sender is not read while a chunk is written.

@@ -12,8 +12,8 @@ pub enum StoreError {
     Full(String),
     /// What was once durable is not there any more, or not readable.
     #[error(
-        "the raft log at {path} is damaged: {reason}; this member stops rather than forget acknowledged commands: \
-         restore its folder from a backup, or rebuild it from the other members"
+        "the raft log at {path} is damaged: {reason}; stopping to avoid losing acknowledged commands: \
+         restore this member's folder from a backup, or rebuild it from the other members"
     )]
     Damaged {
         /// Folder.

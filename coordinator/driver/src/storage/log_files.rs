@@ -56,7 +56,7 @@ impl SyncMarker {
             let (body, checksum) = bytes.split_at(MARK_BYTES - CHECKSUM_BYTES);
             if blake3::hash(body).as_bytes()[..CHECKSUM_BYTES] != *checksum {
                 if bytes != [0; MARK_BYTES] {
-                    tracing::warn!(path = %path.display(), "the mark of the synced log is torn, going on without it");
+                    tracing::warn!(path = %path.display(), "ignoring corrupt sync marker of the raft log");
                 }
                 continue;
             }
@@ -69,13 +69,13 @@ impl SyncMarker {
                 Ok(metadata) if metadata.len() >= length => *mark = Some((name, length)),
                 Ok(metadata) => {
                     return Err(format!(
-                        "{name} has {} bytes, {length} were synced",
+                        "{name} has {} bytes, but {length} were synced",
                         metadata.len()
                     ));
                 }
                 Err(error) => {
                     return Err(format!(
-                        "{name}, of which {length} bytes were synced: {error}"
+                        "failed to stat {name} ({length} bytes were synced): {error}"
                     ));
                 }
             }
@@ -234,7 +234,7 @@ impl Handle for LogFile {
             return Err(Error::new(
                 ErrorKind::InvalidData,
                 format!(
-                    "{} is unreadable at byte {offset}, and {synced} bytes of it were synced",
+                    "{} is unreadable at byte {offset}, but {synced} bytes were synced",
                     self.name
                 ),
             ));
@@ -258,7 +258,7 @@ impl Handle for LogFile {
         {
             // After a failed fsync the kernel may have dropped the very pages: a second call would lie.
             panic!(
-                "fsync of raft log file {} failed: {error}; what it holds now is unknown",
+                "fsync of raft log file {} failed: {error}; its contents are now unknown",
                 self.name
             );
         }
@@ -287,7 +287,7 @@ impl Write for Cursor {
         if std::mem::take(&mut self.allocation_failed) {
             return Err(Error::new(
                 ErrorKind::StorageFull,
-                "no space could be allocated for the raft log",
+                "failed to allocate space for the raft log",
             ));
         }
         self.file.shared.disk.before_write(bytes.len())?;

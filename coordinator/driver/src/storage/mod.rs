@@ -117,9 +117,7 @@ impl Store {
                 .flatten()
                 .any(|entry| entry.file_name() != "LOCK");
             if has_log {
-                return Err(damaged(
-                    "there is a log but no snapshot to begin from".to_owned(),
-                ));
+                return Err(damaged("found a log but no snapshot".to_owned()));
             }
             snapshots::save(
                 &snapshot_folder,
@@ -132,12 +130,12 @@ impl Store {
             )?;
         }
         let Some((snapshot_index, path)) = snapshots::newest(&snapshot_folder)? else {
-            return Err(damaged("the first snapshot has vanished".to_owned()));
+            return Err(damaged("initial snapshot not found".to_owned()));
         };
         let (snapshot, state) = snapshots::load(&path)?;
         if snapshot.index != snapshot_index {
             return Err(damaged(format!(
-                "{} says index {}",
+                "{} contains unexpected index {}",
                 path.display(),
                 snapshot.index
             )));
@@ -180,7 +178,7 @@ impl Store {
             let first = store.engine.first_index(GROUP).unwrap_or(0);
             if first > snapshot.index + 1 {
                 return Err(damaged(format!(
-                    "the snapshot ends at index {}, the log begins at {first}",
+                    "the snapshot ends at index {}, but the log starts at {first}",
                     snapshot.index
                 )));
             }
@@ -301,7 +299,7 @@ impl Snapshotter {
         let Some((from, path)) = snapshots::newest(&folder)? else {
             return Err(StoreError::Damaged {
                 path: self.directory.display().to_string(),
-                reason: "no snapshot to build on".to_owned(),
+                reason: "base snapshot not found".to_owned(),
             });
         };
         if from >= metadata.index {

@@ -238,14 +238,14 @@ pub(super) fn load(path: &Path) -> Result<(SnapshotMetadata, State), StoreError>
     let length = std::fs::metadata(path).map_err(io)?.len();
     let body = length
         .checked_sub(CHECKSUM_BYTES)
-        .ok_or_else(|| damaged("the snapshot is cut short"))?;
+        .ok_or_else(|| damaged("snapshot is truncated"))?;
     let mut file = open(path).map_err(io)?;
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader((&mut file).take(body)).map_err(io)?;
     let mut checksum = [0; CHECKSUM_BYTES as usize];
     file.read_exact(&mut checksum).map_err(io)?;
     if hasher.finalize() != checksum {
-        return Err(damaged("the snapshot's checksum does not match its bytes"));
+        return Err(damaged("snapshot checksum mismatch"));
     }
     file.rewind().map_err(io)?;
     let reader = BufReader::with_capacity(BUFFER_BYTES, file.take(body));

@@ -54,7 +54,7 @@ impl Disk for FaultyDisk {
 fn on_faulty_disk(
     configure: impl FnOnce(&mut DriverConfig),
 ) -> (TempDir, Arc<FaultyDisk>, DriverHandle, DriverThread) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create temp dir");
     let disk = Arc::new(FaultyDisk {
         free: AtomicU64::new(u64::MAX),
         ..FaultyDisk::default()
@@ -63,7 +63,7 @@ fn on_faulty_disk(
     config.disk = disk.clone();
     config.tick = Duration::from_millis(5);
     configure(&mut config);
-    let (handle, thread) = start(config).expect("starts");
+    let (handle, thread) = start(config).expect("start driver");
     (folder, disk, handle, thread)
 }
 
@@ -102,7 +102,7 @@ async fn rejects_proposals_while_free_space_is_below_minimum() {
             .contains("disk full: 999 bytes free, at least 1000 needed"),
         "{error}"
     );
-    assert!(has_tenant(&handle, "before"), "reads go on");
+    assert!(has_tenant(&handle, "before"), "reads should still work");
     disk.free.store(1250, Ordering::SeqCst);
     propose_with_retry(&handle, "after").await;
 }
@@ -126,7 +126,9 @@ async fn retries_write_after_disk_full_and_applies_it_once() {
     );
     assert!(has_tenant(&handle, "before") && !has_tenant(&handle, "caught"));
     disk.full.store(false, Ordering::SeqCst);
-    blocked.await.expect("acknowledged late");
+    blocked
+        .await
+        .expect("proposal should succeed after space is freed");
     propose_with_retry(&handle, "after").await;
     let digest = handle.read(|state| state.digest());
     let copy = crash_copy(folder.path());
@@ -155,7 +157,8 @@ async fn disk_faults_never_silently_lose_acknowledged_commands() {
         let (folder, disk, handle, _thread) = on_faulty_disk(|config| {
             config.snapshot_after_entries = 50;
             config.keep_entries = 10;
-            config.on_fatal = Box::new(move |reason| sender.send(reason).expect("heard"));
+            config.on_fatal =
+                Box::new(move |reason| sender.send(reason).expect("send fatal error"));
         });
         let load = run_load(&handle, async |load| match fault {
             Fault::Full => {
@@ -180,7 +183,7 @@ async fn disk_faults_never_silently_lose_acknowledged_commands() {
         })
         .await;
         if fault == Fault::ReadOnly {
-            let reason = receiver.recv().expect("a reason");
+            let reason = receiver.recv().expect("receive fatal error");
             assert!(reason.contains("read-only"), "{reason}");
         }
         let copy = crash_copy(folder.path());
@@ -199,11 +202,14 @@ async fn disk_faults_never_silently_lose_acknowledged_commands() {
 
 /// Damages the middle of what a log file holds, while it is in use.
 fn corrupt(path: &Path, fault: Fault) {
-    let middle = written_end(&std::fs::read(path).expect("readable")) as u64 / 2;
-    let file = File::options().write(true).open(path).expect("opens");
+    let middle = written_end(&std::fs::read(path).expect("read log file")) as u64 / 2;
+    let file = File::options()
+        .write(true)
+        .open(path)
+        .expect("open log file");
     match fault {
-        Fault::Truncate => file.set_len(middle).expect("cuts"),
-        _ => file.write_all_at(&[7; 64], middle).expect("writes"),
+        Fault::Truncate => file.set_len(middle).expect("truncate log file"),
+        _ => file.write_all_at(&[7; 64], middle).expect("write log file"),
     }
 }
 
@@ -212,29 +218,32 @@ async fn snapshot_request_fails_when_disk_is_full() {
     let (_folder, disk, handle, _thread) = on_faulty_disk(|_| {});
     propose(&handle, "before").await;
     disk.full.store(true, Ordering::SeqCst);
-    let error = handle.snapshot().await.expect_err("no room to write it");
+    let error = handle.snapshot().await.expect_err("write should fail");
     assert!(error.to_string().contains("disk full"), "{error}");
     disk.full.store(false, Ordering::SeqCst);
     disk.free.store(0, Ordering::SeqCst);
     while handle.propose("user:ana", None, create("t")).await.is_ok() {}
-    let error = handle.snapshot().await.expect_err("no room to begin");
+    let error = handle
+        .snapshot()
+        .await
+        .expect_err("space check should fail");
     assert!(error.to_string().contains("disk full"), "{error}");
     disk.free.store(u64::MAX, Ordering::SeqCst);
     propose_with_retry(&handle, "after").await;
-    handle.snapshot().await.expect("room again");
+    handle.snapshot().await.expect("create snapshot");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_fsync_stops_driver_without_acknowledging() {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let (_folder, disk, handle, _thread) = on_faulty_disk(|config| {
-        config.on_fatal = Box::new(move |reason| sender.send(reason).expect("heard"));
+        config.on_fatal = Box::new(move |reason| sender.send(reason).expect("send fatal error"));
     });
     propose(&handle, "before").await;
     disk.broken.store(true, Ordering::SeqCst);
     let lost = handle.propose("user:ana", None, create("lost")).await;
     assert!(matches!(lost, Err(ProposeError::Unknown(_))), "{lost:?}");
-    let reason = receiver.await.expect("a reason");
+    let reason = receiver.await.expect("receive fatal error");
     assert!(
         reason.contains("fsync of raft log file") && reason.contains("medium error"),
         "{reason}"

@@ -24,7 +24,7 @@ fn create(name: &str) -> Command {
 }
 
 fn open(folder: &Path) -> (DriverHandle, DriverThread) {
-    start(DriverConfig::new(folder)).expect("starts")
+    start(DriverConfig::new(folder)).expect("start driver")
 }
 
 fn has_tenant(handle: &DriverHandle, name: &str) -> bool {
@@ -35,7 +35,7 @@ async fn propose(handle: &DriverHandle, name: &str) -> u64 {
     let applied = handle
         .propose("user:ana", Some(format!("key-{name}")), create(name))
         .await
-        .expect("acknowledged");
+        .expect("proposal should succeed");
     assert!(
         !matches!(applied.events[0], Event::Rejected { .. }),
         "{:?}",
@@ -66,7 +66,10 @@ fn assert_all_applied(acked: &[u64], handle: &DriverHandle) {
     for (proposer, acked) in acked.iter().enumerate() {
         for number in 1..=*acked {
             let name = format!("t{proposer}-{number}");
-            assert!(has_tenant(handle, &name), "{name} was acknowledged");
+            assert!(
+                has_tenant(handle, &name),
+                "{name} was acknowledged but is missing"
+            );
         }
     }
 }
@@ -76,7 +79,7 @@ fn assert_all_applied(acked: &[u64], handle: &DriverHandle) {
 fn crash_copy(folder: &Path) -> tempfile::TempDir {
     loop {
         let before = file_stats(folder);
-        let copy = tempfile::tempdir().expect("a folder");
+        let copy = tempfile::tempdir().expect("create folder");
         copy_folder(folder, copy.path());
         if file_stats(folder) == before {
             return copy;
@@ -87,7 +90,7 @@ fn crash_copy(folder: &Path) -> tempfile::TempDir {
 /// Every file below a folder, with its length and when it was written last.
 fn file_stats(folder: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
     let mut files = BTreeMap::new();
-    for entry in std::fs::read_dir(folder).expect("readable").flatten() {
+    for entry in std::fs::read_dir(folder).expect("read test data").flatten() {
         // One that has gone since is told by its absence.
         let Ok(metadata) = entry.metadata() else {
             continue;
@@ -95,7 +98,7 @@ fn file_stats(folder: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
         if metadata.is_dir() {
             files.extend(file_stats(&entry.path()));
         } else {
-            let modified = metadata.modified().expect("a file system with times");
+            let modified = metadata.modified().expect("read mtime");
             files.insert(entry.path(), (metadata.len(), modified));
         }
     }
@@ -103,9 +106,9 @@ fn file_stats(folder: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
 }
 
 fn copy_folder(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a folder");
-    for entry in std::fs::read_dir(from).expect("readable") {
-        let entry = entry.expect("readable");
+    std::fs::create_dir_all(to).expect("create folder");
+    for entry in std::fs::read_dir(from).expect("read test data") {
+        let entry = entry.expect("read test data");
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
             copy_folder(&entry.path(), &target);
@@ -113,7 +116,7 @@ fn copy_folder(from: &Path, to: &Path) {
             // One that has gone since makes the copy void: its maker looks again.
             match std::fs::copy(entry.path(), target) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
-                copied => drop(copied.expect("copies")),
+                copied => drop(copied.expect("copy file")),
             }
         }
     }
@@ -121,15 +124,15 @@ fn copy_folder(from: &Path, to: &Path) {
 
 fn log_file(folder: &Path) -> PathBuf {
     let mut files: Vec<_> = std::fs::read_dir(folder.join("log"))
-        .expect("readable")
-        .map(|entry| entry.expect("readable").path())
+        .expect("read test data")
+        .map(|entry| entry.expect("read test data").path())
         .filter(|path| {
             path.extension()
                 .is_some_and(|extension| extension == "raftlog")
         })
         .collect();
     files.sort();
-    files.pop().expect("a log file")
+    files.pop().expect("log file exists")
 }
 
 /// Where the written part of a log file ends: the rest is zeros allocated ahead.
@@ -142,7 +145,7 @@ fn written_end(bytes: &[u8]) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_acknowledged_commands_survive_kill_9() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create folder");
     let (handle, _thread) = open(folder.path());
     let mut proposers = Vec::new();
     for proposer in 0..32 {
@@ -154,7 +157,7 @@ async fn concurrent_acknowledged_commands_survive_kill_9() {
         }));
     }
     for proposer in proposers {
-        proposer.await.expect("finishes");
+        proposer.await.expect("join proposer");
     }
     let digest = handle.read(|state| state.digest());
     let copy = crash_copy(folder.path());
@@ -170,11 +173,11 @@ async fn concurrent_acknowledged_commands_survive_kill_9() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_under_load_loses_no_acknowledged_commands() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create folder");
     let mut config = DriverConfig::new(folder.path());
     config.snapshot_after_entries = 50;
     config.keep_entries = 10;
-    let (handle, _thread) = start(config).expect("starts");
+    let (handle, _thread) = start(config).expect("start driver");
     let load = run_load(&handle, async |load| {
         for _ in 0..5 {
             load.wait_for_acks().await;
@@ -193,7 +196,7 @@ async fn crash_under_load_loses_no_acknowledged_commands() {
 fn crash_copy_under_load(folder: &Path) -> Option<tempfile::TempDir> {
     let list_snapshots = || {
         let mut names: Vec<_> = std::fs::read_dir(folder.join("snapshots"))
-            .expect("readable")
+            .expect("read test data")
             .flatten()
             .map(|entry| entry.file_name())
             .collect();
@@ -201,10 +204,10 @@ fn crash_copy_under_load(folder: &Path) -> Option<tempfile::TempDir> {
         names
     };
     let snapshots = list_snapshots();
-    let copy = tempfile::tempdir().expect("a folder");
-    std::fs::create_dir(copy.path().join("log")).expect("a folder");
-    std::fs::copy(folder.join("synced"), copy.path().join("synced")).expect("copies");
-    std::fs::create_dir(copy.path().join("snapshots")).expect("a folder");
+    let copy = tempfile::tempdir().expect("create folder");
+    std::fs::create_dir(copy.path().join("log")).expect("create folder");
+    std::fs::copy(folder.join("synced"), copy.path().join("synced")).expect("copy file");
+    std::fs::create_dir(copy.path().join("snapshots")).expect("create folder");
     for name in &snapshots {
         let from = folder.join("snapshots").join(name);
         std::fs::copy(from, copy.path().join("snapshots").join(name)).ok()?;
@@ -215,11 +218,11 @@ fn crash_copy_under_load(folder: &Path) -> Option<tempfile::TempDir> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restores_same_state_from_snapshot_and_log_tail() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create folder");
     let mut config = DriverConfig::new(folder.path());
     config.snapshot_after_entries = 100;
     config.keep_entries = 8;
-    let (handle, thread) = start(config).expect("starts");
+    let (handle, thread) = start(config).expect("start driver");
     for number in 0..250 {
         propose(&handle, &format!("t{number}")).await;
     }
@@ -228,14 +231,14 @@ async fn restores_same_state_from_snapshot_and_log_tail() {
     drop(thread);
     let snapshots = || {
         std::fs::read_dir(folder.path().join("snapshots"))
-            .expect("readable")
+            .expect("read test data")
             .flatten()
             .filter_map(|entry| entry.path().file_stem()?.to_str()?.parse::<u64>().ok())
             .max()
     };
     assert!(
-        snapshots().expect("a snapshot") > 1,
-        "a later one than the founding one"
+        snapshots().expect("snapshot exists") > 1,
+        "expected a snapshot newer than the initial one"
     );
     let copy = crash_copy(folder.path());
     let (reopened, _thread) = open(copy.path());
@@ -244,7 +247,7 @@ async fn restores_same_state_from_snapshot_and_log_tail() {
     let repeated = reopened
         .propose("user:ana", Some("key-t1".to_owned()), create("t1"))
         .await
-        .expect("acknowledged");
+        .expect("proposal should succeed");
     assert!(
         !matches!(repeated.events[0], Event::Rejected { .. }),
         "{:?}",
@@ -254,21 +257,21 @@ async fn restores_same_state_from_snapshot_and_log_tail() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create folder");
     let (handle, _thread) = open(folder.path());
     for number in 0..20 {
         propose(&handle, &format!("t{number}")).await;
     }
     let copy = crash_copy(folder.path());
     let file = log_file(copy.path());
-    let clean = std::fs::read(&file).expect("readable");
+    let clean = std::fs::read(&file).expect("read test data");
     let end = written_end(&clean);
 
     // Half of a write that was never acknowledged.
     let mut torn = clean.clone();
     let garbage: Vec<u8> = (0..300u32).map(|number| (number * 7 + 13) as u8).collect();
     torn[end..end + garbage.len()].copy_from_slice(&garbage);
-    std::fs::write(&file, &torn).expect("writes");
+    std::fs::write(&file, &torn).expect("write file");
     let (reopened, thread) = open(copy.path());
     assert!(has_tenant(&reopened, "t19"));
     propose(&reopened, "later").await;
@@ -281,17 +284,17 @@ async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
     for position in (96..end).step_by(end / 12) {
         let copy = crash_copy(folder.path());
         let file = log_file(copy.path());
-        let mut corrupt = std::fs::read(&file).expect("readable");
+        let mut corrupt = std::fs::read(&file).expect("read test data");
         corrupt[position] ^= 1;
-        std::fs::write(&file, &corrupt).expect("writes");
+        std::fs::write(&file, &corrupt).expect("write file");
         let error = start(DriverConfig::new(copy.path()))
             .err()
-            .unwrap_or_else(|| panic!("bit at {position} unseen"));
+            .unwrap_or_else(|| panic!("bit flip at {position} was not detected"));
         assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
-        let after = std::fs::read(&file).expect("readable");
+        let after = std::fs::read(&file).expect("read test data");
         assert!(
             after[..end] == corrupt[..end],
-            "nothing but zeros was cut off"
+            "recovery must not truncate written data"
         );
     }
     // Cut short, or gone.
@@ -299,8 +302,8 @@ async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
         let copy = crash_copy(folder.path());
         let file = log_file(copy.path());
         match cut {
-            Some(length) => std::fs::write(&file, &clean[..length]).expect("writes"),
-            None => std::fs::remove_file(&file).expect("removes"),
+            Some(length) => std::fs::write(&file, &clean[..length]).expect("write file"),
+            None => std::fs::remove_file(&file).expect("remove log file"),
         }
         assert!(matches!(
             start(DriverConfig::new(copy.path())),
@@ -313,13 +316,13 @@ async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
         .path()
         .join("snapshots")
         .join(format!("{:020}.snap", 1));
-    let intact = std::fs::read(&snapshot).expect("readable");
+    let intact = std::fs::read(&snapshot).expect("read test data");
     let mut corrupt = intact.clone();
     corrupt[20] ^= 1;
     for damaged in [&corrupt[..], &intact[..intact.len() - 1], &intact[..9], &[]] {
-        std::fs::write(&snapshot, damaged).expect("writes");
+        std::fs::write(&snapshot, damaged).expect("write file");
         let error = start(DriverConfig::new(copy.path())).err();
-        let error = error.expect("it is damaged").to_string();
+        let error = error.expect("start should fail").to_string();
         assert!(
             error.contains(".snap is damaged") && error.contains("from a backup"),
             "{error}"
@@ -329,7 +332,7 @@ async fn truncates_torn_tail_but_refuses_to_start_on_corruption() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn log_time_stays_monotonic_when_clock_steps_back() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create folder");
     let clock = Arc::new(AtomicU64::new(5_000_000));
     let steady_clock = Arc::new(AtomicU64::new(0));
     let config = || {
@@ -339,7 +342,7 @@ async fn log_time_stays_monotonic_when_clock_steps_back() {
         config.monotonic_clock = Arc::new(move || steady_clock.load(Ordering::SeqCst));
         config
     };
-    let (handle, thread) = start(config()).expect("starts");
+    let (handle, thread) = start(config()).expect("start driver");
     propose(&handle, "first").await;
     assert_eq!(handle.read(|state| state.time_us()), 5_000_000);
     clock.store(1_000_000, Ordering::SeqCst);
@@ -349,23 +352,23 @@ async fn log_time_stays_monotonic_when_clock_steps_back() {
     propose(&handle, "third").await;
     assert_eq!(handle.read(|state| state.time_us()), 5_000_990);
     drop((handle, thread));
-    let (handle, _thread) = start(config()).expect("starts");
+    let (handle, _thread) = start(config()).expect("start driver");
     propose(&handle, "fourth").await;
     assert_eq!(handle.read(|state| state.time_us()), 5_000_990);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn subscribers_receive_in_order_and_slow_ones_get_lagged() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create folder");
     let mut config = DriverConfig::new(folder.path());
     config.event_buffer = 64;
-    let (handle, _thread) = start(config).expect("starts");
+    let (handle, _thread) = start(config).expect("start driver");
     let mut fast = handle.subscribe();
     let mut slow = handle.subscribe();
     let mut last = handle.applied_index();
     for number in 0..100 {
         let index = propose(&handle, &format!("t{number}")).await;
-        let applied = fast.recv().await.expect("in time");
+        let applied = fast.recv().await.expect("receive event");
         assert_eq!(applied.index, index);
         assert!(applied.index > last);
         last = applied.index;
@@ -374,13 +377,13 @@ async fn subscribers_receive_in_order_and_slow_ones_get_lagged() {
         slow.recv().await,
         Err(tokio::sync::broadcast::error::RecvError::Lagged(_))
     ));
-    assert_eq!(handle.linearize().await.expect("leads"), last);
+    assert_eq!(handle.linearize().await.expect("linearize"), last);
     assert_eq!(*handle.watch().borrow(), last);
 }
 
 #[test]
 fn rejects_opening_same_folder_twice() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create folder");
     let _first = open(folder.path());
     assert!(start(DriverConfig::new(folder.path())).is_err());
 }

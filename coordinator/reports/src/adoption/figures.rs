@@ -106,10 +106,10 @@ impl AdoptionFigure {
         if self.value(counts).is_none() {
             return match self {
                 Self::Users => "(the directory has no engineers for this period)".to_owned(),
-                Self::Deployments => "(no deployments are known)".to_owned(),
-                Self::Experiments => "(no experiments are known)".to_owned(),
-                Self::FirstDeployment => "(nobody deployed for the first time)".to_owned(),
-                Self::Help => format!("({help}, nobody was active)"),
+                Self::Deployments => "(no deployments recorded)".to_owned(),
+                Self::Experiments => "(no experiments recorded)".to_owned(),
+                Self::FirstDeployment => "(no first deployments)".to_owned(),
+                Self::Help => format!("({help}, no active users)"),
             };
         }
         let of = |part: u64, total: u64, noun: &str| format!("({part}/{total} {noun})");
@@ -139,12 +139,12 @@ impl AdoptionFigure {
 
     fn method(self, counts: &AdoptionCounts) -> String {
         match self {
-            Self::Users => "Engineers who submitted a run, logged an experiment or asked for a deployment in the \
-                last four weeks, of all who were in the directory (imported, or signed on) in the last week. A login \
+            Self::Users => "Engineers who submitted a run, logged an experiment or requested a deployment in the \
+                last four weeks, out of all those in the directory (imported or from SSO) in the last week. A login \
                 alone does not count."
                 .to_owned(),
             Self::Deployments => format!(
-                "Model versions that first answered requests on the platform ({}), of those plus processes that \
+                "Model versions that started serving on the platform ({}), divided by those plus processes that \
                  reached {SERVICE_HOURS} consecutive hours on a GPU outside it ({}) plus manual entries ({}). \
                  Long-lived processes outside the platform, older ones included: {}.",
                 counts.platform_deployments,
@@ -153,7 +153,7 @@ impl AdoptionFigure {
                 counts.outside_services,
             ),
             Self::Experiments => format!(
-                "Tracked runs and pipelines ({}), of those plus GPU runs on the platform that logged nothing ({}) \
+                "Tracked runs and pipelines ({}), divided by those plus GPU runs on the platform that logged nothing ({}) \
                  plus unlogged GPU use outside it ({}) plus manual entries ({}). Outside, consecutive hours of one \
                  user, command and node are one experiment if they are fewer than {SERVICE_HOURS} and have \
                  {EXPERIMENT_MINUTES} GPU minutes or more.",
@@ -162,9 +162,9 @@ impl AdoptionFigure {
                 counts.outside_experiments,
                 counts.noted_experiments,
             ),
-            Self::FirstDeployment => "From a person's first login until their first model answered requests, for \
-                everybody who got there in the period or its last four weeks. People who have not deployed yet are \
-                not in it."
+            Self::FirstDeployment => "From a person's first login until their first model served requests, for \
+                everyone who first deployed in the period or its last four weeks. People who have not deployed yet are \
+                excluded."
                 .to_owned(),
             Self::Help => format!(
                 "Requests through the platform ({}) plus manual entries ({}), divided by the people who used the \

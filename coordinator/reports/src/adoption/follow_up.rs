@@ -60,7 +60,7 @@ fn describe_action(action: Action) -> &'static str {
         Action::Login => "logged in",
         Action::Run => "submitted a run",
         Action::Log => "logged an experiment",
-        Action::Deploy => "asked for a deployment",
+        Action::Deploy => "requested a deployment",
         Action::Deployed => "deployed a model",
     }
 }
@@ -153,7 +153,7 @@ impl FollowUp {
         let users: Vec<String> = self.unlinked.iter().map(text).collect();
         (!users.is_empty()).then(|| {
             let users = users.join(", ");
-            format!("GPU use outside the platform by nobody in the directory: {users}.")
+            format!("GPU use outside the platform by users not in the directory: {users}.")
         })
     }
 }
@@ -191,7 +191,7 @@ impl AbsentPerson {
     pub(super) fn activity_summary(&self) -> String {
         let tried = match &self.last_tried {
             Some(last) => format!("last tried on {}: {}", last.date, last.what),
-            None => "has not tried it".to_owned(),
+            None => "has not tried the platform".to_owned(),
         };
         match self.off_platform_gpu_us {
             0 => tried,

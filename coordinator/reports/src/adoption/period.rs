@@ -81,7 +81,7 @@ impl Period {
     /// Reads `2026-W51`, a date within the week, `this` or `last`.
     pub fn week(text: &str, now_us: u64, zone: &TimeZone) -> Result<Self, PeriodError> {
         const ALLOWED: &str =
-            "a week that has begun: 2026-W51, a day in it as 2026-12-16, this or last";
+            "a current or past week: 2026-W51, a date such as 2026-12-16, this or last";
         let numbered = |text: &str| {
             let (year, week) = text.split_once('w')?;
             let year = year.trim_end_matches('-').parse().ok()?;
@@ -91,7 +91,7 @@ impl Period {
         let today = date_of(now_us, zone);
         Self::parse(text, today, numbered, |day| Self::week_of(day, zone)).ok_or_else(|| {
             PeriodError {
-                message: format!("there is no report for the week {text:?}"),
+                message: format!("invalid or future week {text:?}"),
                 allowed: ALLOWED,
             }
         })
@@ -100,7 +100,7 @@ impl Period {
     /// Reads `2026-Q4`, a date within the quarter, `this` or `last`.
     pub fn quarter(text: &str, now_us: u64, zone: &TimeZone) -> Result<Self, PeriodError> {
         const ALLOWED: &str =
-            "a quarter that has begun: 2026-Q4, a day in it as 2026-12-16, this or last";
+            "a current or past quarter: 2026-Q4, a date such as 2026-12-16, this or last";
         let numbered = |text: &str| {
             let (year, quarter) = text.split_once('q')?;
             let year = year.trim_end_matches('-').parse().ok()?;
@@ -110,7 +110,7 @@ impl Period {
         let today = date_of(now_us, zone);
         let parsed = Self::parse(text, today, numbered, |day| Self::quarter_of(day, zone));
         let mut quarter = parsed.ok_or_else(|| PeriodError {
-            message: format!("there is no report for the quarter {text:?}"),
+            message: format!("invalid or future quarter {text:?}"),
             allowed: ALLOWED,
         })?;
         quarter.end = quarter.end.min(Self::week_of(today, zone).end);

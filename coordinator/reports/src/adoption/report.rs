@@ -88,7 +88,9 @@ impl PeriodReport {
             text.push_str(" The period is in progress.");
         }
         if self.incomplete {
-            text.push_str(" The database lacks records of this time: the figures may be wrong.");
+            text.push_str(
+                " Some records for this period are missing, so the figures may be wrong.",
+            );
         }
         text
     }

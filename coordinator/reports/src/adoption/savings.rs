@@ -45,12 +45,12 @@ impl CostAvoided {
         let deployments = pluralize(self.deployments, "deployment");
         let manual = match self.per_deployment_micro {
             Some(each) => format!(
-                "{}. {deployments} by the platform, each assumed to save {} of work by hand.",
+                "{}. {deployments} by the platform, each assumed to save {} of manual work.",
                 self.money(self.deployments_micro()),
                 self.money(each),
             ),
             None => format!(
-                "not valued. {deployments} by the platform; no cost of a deployment by hand was given."
+                "not valued. {deployments} by the platform; the cost of a manual deployment was not specified."
             ),
         };
         [

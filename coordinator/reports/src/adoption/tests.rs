@@ -83,7 +83,7 @@ fn markdown_has_summary_changes_and_follow_up() {
 
 - eng-03 (\<b\>\[x\](y) # z): last tried on 2026-12-13: logged in; 1.0 GPU hours outside the platform
 
-GPU use outside the platform by nobody in the directory: ubuntu (1.0 GPU hours).
+GPU use outside the platform by users not in the directory: ubuntu (1.0 GPU hours).
 ";
     assert_eq!(text.split_once("\n### Trend").unwrap().0, expected);
     let week = "| 2026-W51 |      67% |         25% |         33% |           1h 05m |     1.00 |";

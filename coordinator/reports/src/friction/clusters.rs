@@ -168,7 +168,7 @@ mod tests {
         ]);
         let expected = json!([
             {
-                "cause": "team-tag", "words": "could not name a team tag", "people": ["ana", "ben", "eve"], "times": 4,
+                "cause": "team-tag", "words": "had a missing or invalid team tag", "people": ["ana", "ben", "eve"], "times": 4,
                 "commands": [{"name": "platform run", "count": 3}, {"name": "platform deploy", "count": 1}],
                 "next": [{"name": "help.ask", "count": 1}, {"name": "run.submit", "count": 1}],
                 "stuck": ["eve"], "median_us": 200, "longest_us": 300,

@@ -281,6 +281,9 @@ impl NodeOrder {
             .collect();
         scanned.sort_unstable();
         let cached: Vec<Candidate<'_>> = self.soonest().collect();
-        assert_eq!(cached, scanned, "an order that was kept agrees with a scan");
+        assert_eq!(
+            cached, scanned,
+            "cached node order differs from a full scan"
+        );
     }
 }

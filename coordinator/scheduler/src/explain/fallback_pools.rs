@@ -33,7 +33,8 @@ pub fn combine<'a>(
     WaitReason {
         tier: WaitKind::NextPlan,
         summary: format!(
-            "room is free in pool {pool}; the next plan places it there, after the runs ahead"
+            "capacity is available in pool {pool}; the next plan will place the run there, after those ahead \
+             of it"
         ),
         reasons,
         hint: None,

@@ -28,14 +28,14 @@ fn explain_array_limit(state: &State, array: &Array, run: &Run) -> Option<WaitRe
     let before = queue.held().range(..run.id).count();
     let mut reasons = Vec::new();
     if queued > 0 {
-        reasons.push(format!("{queued} of its array are queued and go first"));
+        reasons.push(format!("array elements queued ahead of it: {queued}"));
     }
     if before > 0 {
-        reasons.push(format!("{before} of its array are held before it"));
+        reasons.push(format!("array elements held ahead of it: {before}"));
     }
     Some(WaitReason {
         tier: WaitKind::Held,
-        summary: format!("{alive} of {max} of its array run"),
+        summary: format!("array concurrency limit: {alive} of {max} running"),
         reasons,
         hint: Some(format!(
             "see them with: platform runs list --array {}",
@@ -74,10 +74,10 @@ pub fn explain_spec(state: &State, spec: &WorkloadSpec) -> Option<WaitReason> {
             .collect(),
         hint: Some(match first.before {
             Submission::Run(run) => {
-                format!("see what that waits for: platform runs explain {run}")
+                format!("check the dependency: platform runs explain {run}")
             }
             Submission::Array(array) => {
-                format!("see how far that is: platform runs list --array {array}")
+                format!("check the array's progress: platform runs list --array {array}")
             }
         }),
     })
@@ -88,9 +88,9 @@ fn describe_progress(state: &State, before: Submission) -> String {
     match before {
         Submission::Run(run) => state.runs().get(&run).map_or_else(String::new, |run| {
             let now = match run.phase {
-                RunPhase::Held => "is held itself",
+                RunPhase::Held => "is also held",
                 RunPhase::Queued => "is queued",
-                RunPhase::Active => "holds its devices",
+                RunPhase::Active => "is running",
                 RunPhase::Ended { .. } => "has ended",
             };
             format!("({}) {now}", run.spec.name)
@@ -101,7 +101,7 @@ fn describe_progress(state: &State, before: Submission) -> String {
             .zip(state.array_progress(array))
             .map_or_else(String::new, |(array, queue)| {
                 let ended = queue.succeeded() + queue.failed() + queue.cancelled();
-                format!("has {ended} of {} elements ended", array.size)
+                format!("has finished {ended} of {} elements", array.size)
             }),
     }
 }

@@ -14,9 +14,9 @@ pub fn explain(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Optio
             summary: "no node has joined yet".to_owned(),
             reasons: Vec::new(),
             hint: Some(if state.cluster().coordinators.is_empty() {
-                "it starts once there is one: platform agent".to_owned()
+                "add a node to start the run: platform agent".to_owned()
             } else {
-                "it starts once there is one, which an administrator adds with: platform cluster token --role agent --node NAME"
+                "ask an administrator to add a node: platform cluster token --role agent --node NAME"
                     .to_owned()
             }),
         });
@@ -35,10 +35,10 @@ pub fn explain(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> Optio
     };
     Some(WaitReason {
         tier: WaitKind::WaitingForNodes,
-        summary: format!("no node here could ever hold it: {}", rejection.message),
+        summary: format!("no node can fit this run: {}", rejection.message),
         reasons: Vec::new(),
         hint: Some(format!(
-            "add a node that can, or stop it and submit it again{advice}"
+            "add a suitable node, or stop the run and resubmit it{advice}"
         )),
     })
 }

@@ -19,7 +19,8 @@ pub fn describe(state: &State, run: &Run) -> Option<String> {
     let name = &pool.name;
     if place.level() == OVERDUE {
         return Some(format!(
-            "it has waited for {}, as long as pool {name} lets a run wait, and goes before others of its tenant and priority",
+            "the run has waited {}, the age bound of pool {name}, and goes ahead of its tenant's runs of \
+             equal priority",
             decision_duration_ms(pool.age_bound_ms)
         ));
     }
@@ -27,21 +28,23 @@ pub fn describe(state: &State, run: &Run) -> Option<String> {
         (PoolOrder::LeastAttained, _) => {
             let attained = run.attained_gpu_milli_us();
             format!(
-                "pool {name} takes those first that have had the least: it has had {} GPU-hours, level {} of {LAST_LEVEL}",
+                "pool {name} schedules by least GPU time used: this run has used {} GPU-hours, level {} of \
+                 {LAST_LEVEL}",
                 hundredths(attained.saturating_mul(100) / US_PER_GPU_HOUR_MILLI),
                 level_of(attained)
             )
         }
         (_, Some(predicted_ms)) => format!(
-            "pool {name} takes the shortest first: it is predicted to take {}",
+            "pool {name} schedules the shortest run first: this run is predicted to take {}",
             decision_duration_ms(predicted_ms)
         ),
         (_, None) => format!(
-            "pool {name} takes the shortest first, and nothing tells how long this one takes: it goes last until then (--time-limit would tell)"
+            "pool {name} schedules the shortest run first: this run has no duration estimate and goes last \
+             (set --time-limit)"
         ),
     };
     Some(format!(
-        "{position}; it goes first once it has waited for {}",
+        "{position}; it moves to the front after waiting {}",
         decision_duration_ms(state.overdue_after_ms(run, pool))
     ))
 }

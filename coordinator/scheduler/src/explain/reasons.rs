@@ -25,7 +25,7 @@ pub fn explain(state: &State, run: &Run) -> WaitReason {
             explain_unreachable(state, run),
         ) {
             (true, Some((summary, hint))) => (summary, Some(hint)),
-            (true, None) => ("it holds its devices".to_owned(), None),
+            (true, None) => ("the run is active".to_owned(), None),
             (false, _) => ("it has ended".to_owned(), None),
         };
         return WaitReason {
@@ -51,13 +51,13 @@ pub fn explain(state: &State, run: &Run) -> WaitReason {
         return WaitReason {
             tier: WaitKind::WaitingForPreempted,
             summary: format!(
-                "{} {} stopped for it and has its grace to save what it has",
+                "{} {} being preempted for this run, with a grace period to save work",
                 victims.join(", "),
                 if victims.len() == 1 { "is" } else { "are" }
             ),
             reasons: match &run.spec.pool {
                 Some(pool) if !run.spec.fallback_pools.is_empty() => vec![format!(
-                    "they make room in pool {pool}, and it starts in no other meanwhile"
+                    "capacity is being freed in pool {pool}, so fallback pools are not used"
                 )],
                 _ => Vec::new(),
             },
@@ -79,9 +79,9 @@ pub fn explain(state: &State, run: &Run) -> WaitReason {
 fn explain_unreachable(state: &State, run: &Run) -> Option<(String, String)> {
     let node = state.lost_nodes_of(run).next()?;
     let summary = format!(
-        "node {node} is not heard; the run was told to go on there, and starts nowhere else meanwhile"
+        "node {node} is unreachable; the run is configured to continue there and will not restart elsewhere"
     );
-    let hint = format!("if the node is gone for good: platform nodes give-up {node}");
+    let hint = format!("if the node is permanently lost: platform nodes give-up {node}");
     Some((summary, hint))
 }
 
@@ -92,7 +92,7 @@ pub fn held(state: &State, run: &Run, now_us: u64) -> Option<WaitReason> {
     let hint = match run.awaited_nodes().first() {
         Some(node) => format!("to start it elsewhere now: platform nodes give-up {node}"),
         None => format!(
-            "see what it said: platform logs {}; or give it up: platform stop {}",
+            "check its logs: platform logs {}; or cancel it: platform stop {}",
             run.id, run.id
         ),
     };
@@ -124,7 +124,7 @@ fn describe_victims(state: &State, run: &Run) -> Option<String> {
         more => format!(" and {more} more"),
     };
     Some(format!(
-        "{}{more} may have to give way to it, once each has run for {} s",
+        "{}{more} may be preempted for this run after running for {} s",
         named.join(", "),
         state.policy().minimum_run_ms / 1000
     ))
@@ -184,7 +184,7 @@ fn quota_wait(
         } => (
             WaitKind::OverLimit,
             format!(
-                "tenant {ancestor} holds {} of its limit of {} GPUs {dimension}, and this run asks for {}",
+                "tenant {ancestor} is using {} of its limit of {} GPUs {dimension}, and this run requests {}",
                 gpus(used_milli),
                 gpus(limit_milli),
                 gpus(requested)
@@ -197,7 +197,7 @@ fn quota_wait(
         QuotaStatus::Borrows { milli, .. } if !spec.preemptible => (
             WaitKind::OverQuota,
             format!(
-                "it would borrow {} GPUs {dimension}, and a run that may not be preempted borrows nothing",
+                "the run would borrow {} GPUs {dimension}, but non-preemptible runs cannot borrow",
                 gpus(milli)
             ),
             "wait for runs of your tenant to end, or submit it without --no-preempt".to_owned(),
@@ -211,13 +211,14 @@ fn quota_wait(
             (
                 WaitKind::OverQuota,
                 format!(
-                    "it would borrow {} GPUs {dimension}: {} are idle, and {} of them are not lent",
+                    "the run would borrow {} GPUs {dimension}: {} are idle, but lending limits reserve {} of them",
                     gpus(milli),
                     gpus(idle),
                     gpus(reserved.min(idle))
                 ),
                 format!(
-                    "wait for runs of your tenant to end, or see who lends what: platform quotas list --pool {}",
+                    "wait for runs of your tenant to end, or check the lending limits: platform quotas list \
+                     --pool {}",
                     dimension.pool
                 ),
             )
@@ -347,7 +348,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
         .collect();
     if counts.contains_key(&Shortfall::DriverReserve) {
         reasons.push(format!(
-            "{} MiB of each GPU that runs share are kept for its driver",
+            "{} MiB of each shared GPU are reserved for the driver",
             demand.gpu_memory_reserve_mib
         ));
     }
@@ -358,7 +359,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
     let withheld = pool_nodes.filter(|node| node.devices.iter().any(|grants| grants.is_withheld));
     if let Some(node) = withheld.clone().next().filter(|_| demand.devices > 0) {
         reasons.push(format!(
-            "{} nodes have GPUs that are withheld for a fault; see the first with: platform nodes show {}",
+            "{} nodes have quarantined GPUs; see the first with: platform nodes show {}",
             withheld.count(),
             node.description.name
         ));
@@ -367,7 +368,9 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
     if fitting >= ranks {
         return WaitReason {
             tier: WaitKind::NextPlan,
-            summary: "room is free; the next plan places it, after the runs ahead".to_owned(),
+            summary:
+                "capacity is available; the next plan will place the run, after those ahead of it"
+                    .to_owned(),
             reasons,
             hint: None,
         };
@@ -375,7 +378,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
     let (tier, summary) = if fitting > 0 {
         (
             WaitKind::WaitingForGang,
-            format!("{fitting} of the {ranks} nodes it needs at once have room"),
+            format!("only {fitting} of the {ranks} required nodes have room"),
         )
     } else {
         (
@@ -393,19 +396,18 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
     };
     let hint = if fitting == 0 && not_ready == total {
         format!(
-            "see why: platform nodes list; or another pool: platform pools list (this is {pool})"
+            "check the nodes of pool {pool}: platform nodes list; or try another pool: platform pools list"
         )
     } else if counts.get(&Shortfall::Runtime) == Some(&(total - not_ready))
         && spec.image.is_none()
         && spec.serving.is_none()
     {
         // They took it when it was admitted.
-        format!(
-            "nodes of pool {pool} take containers alone by now: submit it again with --image IMAGE"
-        )
+        format!("nodes of pool {pool} now run only containers: resubmit with --image IMAGE")
     } else {
         format!(
-            "see who holds them: platform runs list --state running; or another pool: platform pools list (this is {pool})"
+            "see what is using pool {pool}: platform runs list --state running; or try another pool: \
+             platform pools list"
         )
     };
     WaitReason {

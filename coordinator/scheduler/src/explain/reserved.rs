@@ -45,13 +45,13 @@ pub fn explain(state: &State, run: &Run, mut waiting: WaitReason) -> WaitReason 
     waiting.reasons.push(
         if holder.is_some_and(|run| is_reclaim(state, run, now_us)) {
             format!(
-                "{} kept for {}, to which others give back what they borrow",
+                "{} reserved for {}, which is reclaiming quota from borrowers",
                 nodes(reserved),
                 reserved.run
             )
         } else {
             format!(
-                "{} kept for {}, which has found no room for {} s",
+                "{} reserved for {}, which has been waiting for {} s",
                 nodes(reserved),
                 reserved.run,
                 waited_s(state, reserved, now_us)
@@ -60,10 +60,10 @@ pub fn explain(state: &State, run: &Run, mut waiting: WaitReason) -> WaitReason 
     );
     if waiting.tier == WaitKind::NextPlan {
         waiting.tier = WaitKind::WaitingForReserved;
-        waiting.summary = format!("the room that is free is kept for {}", reserved.run);
+        waiting.summary = format!("the free capacity is reserved for {}", reserved.run);
         waiting.hint = Some(match reserved.max_backfill_ms(now_us) {
             Some(limit_ms) => format!(
-                "what will be gone before {} starts may use it meanwhile: --time-limit {}s or less",
+                "to backfill before {} starts, use --time-limit {}s or less",
                 reserved.run,
                 limit_ms / 1000
             ),
@@ -85,15 +85,15 @@ fn describe_own(own: &Reservation, is_reclaim: bool, now_us: u64) -> String {
     let nodes = nodes(own);
     match own.start_us {
         Some(start_us) if is_reclaim => format!(
-            "{nodes} kept for it: it starts in {} s at the latest, as those who borrow there give way",
+            "{nodes} kept free for this run: it starts within {} s, once borrowers are preempted",
             start_us.saturating_sub(now_us).div_ceil(1_000_000)
         ),
         Some(start_us) => format!(
-            "{nodes} kept for it: it starts in {} s at the latest, by the time limits of what runs there",
+            "{nodes} kept free for this run: it starts within {} s, based on the time limits of the runs there",
             start_us.saturating_sub(now_us).div_ceil(1_000_000)
         ),
         None => format!(
-            "{nodes} kept for it: when it starts is not known, for some of what runs there has no time limit"
+            "{nodes} kept free for this run: the start time is unknown because a run there has no time limit"
         ),
     }
 }

@@ -67,8 +67,8 @@ impl WaitReason {
     pub(crate) fn unplaced(mut self) -> Self {
         if self.tier == WaitKind::NextPlan {
             self.tier = WaitKind::WaitingForCapacity;
-            self.summary = "room is free, and runs ahead of it take it or have it kept".to_owned();
-            self.hint = Some("see its position, or ask for less: below".to_owned());
+            self.summary = "the free capacity goes to runs ahead in the queue".to_owned();
+            self.hint = Some("see the queue position and suggested changes below".to_owned());
         }
         self
     }

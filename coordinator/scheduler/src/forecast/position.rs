@@ -77,9 +77,7 @@ fn explain_order(
 ) -> String {
     if status < own_status {
         return match status {
-            QuotaTier::Guaranteed => {
-                format!("{first} goes first: what it asks for is guaranteed to it")
-            }
+            QuotaTier::Guaranteed => format!("{first} goes first: its request is within its quota"),
             _ => format!("{first} goes first: {own} is at its limit"),
         };
     }
@@ -94,7 +92,7 @@ fn explain_order(
         .zip(&own_path)
         .find(|(a, b)| a.name != b.name);
     let Some((branch, own_branch)) = fork else {
-        return format!("{first} goes first: its run was submitted before");
+        return format!("{first} goes first: its run was submitted earlier");
     };
     let named = if branch.name == *first {
         first.to_string()
@@ -122,7 +120,7 @@ fn describe_usage(state: &State, pool: &PoolName, branch: &Tenant, phase: Phase)
     let mut text = format!("holds {}", gpus(held));
     if state.policy().fair_share_half_life_ms > 0 {
         let recent = state.recent_milli(&branch.name, pool);
-        text.push_str(&format!(" and held {} of late", gpus(recent)));
+        text.push_str(&format!(" and held {} recently", gpus(recent)));
     }
     let own = [
         (quota_milli > 0).then(|| format!("quota {}", gpus(quota_milli))),

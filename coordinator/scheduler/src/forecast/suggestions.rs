@@ -140,9 +140,7 @@ fn time_limits(now_us: u64, run: &Run, reserved: &[Reservation]) -> Vec<Candidat
             lost_milli: 1,
             kind: Kind::TimeLimit,
             flags: format!("--time-limit {limit_s}s"),
-            description: format!(
-                "it is gone then before {other} starts, for which devices are kept"
-            ),
+            description: format!("backfills the devices reserved for {other}"),
             spec: WorkloadSpec {
                 time_limit_ms: Some(limit_s * 1000),
                 ..(*run.spec).clone()
@@ -210,7 +208,7 @@ impl Suggester<'_> {
             Kind::Borrow,
             0,
             "leave out --no-preempt".to_owned(),
-            "it borrows then, and may have to give it back".to_owned(),
+            "allows borrowing, but the run may be preempted".to_owned(),
             WorkloadSpec {
                 preemptible: true,
                 ..self.spec()
@@ -385,7 +383,7 @@ impl Suggester<'_> {
                 Kind::Fraction,
                 u64::from(requested - fraction) * 1000 / u64::from(requested),
                 format!("--gpu-fraction {}", gpus(u64::from(fraction))),
-                "a part of one GPU".to_owned(),
+                "a fraction of one GPU".to_owned(),
                 WorkloadSpec {
                     gpus: None,
                     gpu_share_milli: Some(fraction),

@@ -281,11 +281,23 @@ mod tests {
             scaler.observe(second * SECOND_US, replicas, load, bounds)
         };
         assert_eq!(observe(0, 2, 0, 0), None);
-        assert_eq!(observe(899, 2, 0, 1), None, "somebody asked meanwhile");
+        assert_eq!(
+            observe(899, 2, 0, 1),
+            None,
+            "a request resets the idle timer"
+        );
         assert_eq!(observe(1_798, 2, 0, 1), None);
         assert_eq!(observe(1_799, 2, 0, 1), Some(0));
-        assert_eq!(observe(9_999, 0, 0, 1), None, "it sleeps on");
-        assert_eq!(observe(10_000, 0, 1, 1), Some(2), "one request wakes it");
+        assert_eq!(
+            observe(9_999, 0, 0, 1),
+            None,
+            "stays at zero without requests"
+        );
+        assert_eq!(
+            observe(10_000, 0, 1, 1),
+            Some(2),
+            "one request scales up from zero"
+        );
         assert_eq!(observe(10_001, 2, 0, 2), None);
     }
 }

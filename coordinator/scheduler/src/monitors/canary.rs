@@ -99,7 +99,7 @@ pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<Canary
         return Some(CanaryVerdict {
             passed: false,
             evidence: format!(
-                "{} of {} failed; of the version in production {} of {}",
+                "{} of {} failed, compared with {} of {} in production",
                 canary.errors, canary.requests, baseline.errors, baseline.requests
             ),
         });
@@ -113,7 +113,7 @@ pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<Canary
         return (canary.requests >= MIN_LATENCY_SAMPLES).then(|| CanaryVerdict {
             passed: false,
             evidence: format!(
-                "{slow} of {} took much longer than in production, where 99 % take up to {baseline_ms:.0} ms",
+                "{slow} of {} took much longer than the production p99 of {baseline_ms:.0} ms",
                 canary.requests
             ),
         });
@@ -121,7 +121,7 @@ pub fn evaluate(canary: &RequestStats, baseline: &RequestStats) -> Option<Canary
     Some(CanaryVerdict {
         passed: true,
         evidence: format!(
-            "{} of {} failed, p99 {canary_ms:.0} ms beside {baseline_ms:.0} ms",
+            "{} of {} failed, p99 {canary_ms:.0} ms vs. {baseline_ms:.0} ms in production",
             canary.errors, canary.requests
         ),
     })
@@ -147,7 +147,7 @@ pub fn evaluate_timeout(
     (elapsed_s >= timeout_s).then(|| CanaryVerdict {
         passed: canary.errors * 2 <= canary.requests,
         evidence: format!(
-            "{} of {} failed in {timeout_s} s, and there were no more",
+            "{} of {} failed in {timeout_s} s, with too little traffic to compare",
             canary.errors, canary.requests
         ),
     })
@@ -179,7 +179,7 @@ mod tests {
         let failing = stats(2, 2, 10);
         for (case, canary, baseline, reporting, after, passed) in [
             (
-                "nobody asks",
+                "no traffic",
                 &nothing,
                 &nothing,
                 true,
@@ -187,16 +187,16 @@ mod tests {
                 true,
             ),
             (
-                "one has an example",
+                "only probes",
                 &nothing,
                 &probed,
                 true,
                 NO_TRAFFIC_TIMEOUT_S,
                 true,
             ),
-            ("a few ask", &few, &few, true, MAX_DURATION_S, true),
+            ("low traffic", &few, &few, true, MAX_DURATION_S, true),
             (
-                "they ask the old one alone",
+                "traffic only to production",
                 &nothing,
                 &few,
                 true,
@@ -204,7 +204,7 @@ mod tests {
                 true,
             ),
             (
-                "nobody says",
+                "gateways not reporting",
                 &nothing,
                 &nothing,
                 false,
@@ -212,7 +212,7 @@ mod tests {
                 true,
             ),
             (
-                "a few, and all fail",
+                "low traffic, all failing",
                 &failing,
                 &few,
                 true,
@@ -231,15 +231,15 @@ mod tests {
     fn canary_passes_only_with_enough_good_requests() {
         let baseline = stats(1_000, 1, 10);
         let cases = [
-            ("nothing seen", stats(0, 0, 10), None),
-            ("too few", stats(99, 0, 10), None),
-            ("as good", stats(100, 0, 10), Some(true)),
-            ("one error is luck", stats(100, 1, 10), Some(true)),
-            ("it fails", stats(100, 5, 10), Some(false)),
-            ("it always fails", stats(6, 6, 10), Some(false)),
-            ("slower, and nobody notices", stats(400, 0, 30), Some(true)),
-            ("one slow moment", stats(150, 0, 900), None),
-            ("it is slow", stats(400, 0, 900), Some(false)),
+            ("no requests", stats(0, 0, 10), None),
+            ("too few requests", stats(99, 0, 10), None),
+            ("same as production", stats(100, 0, 10), Some(true)),
+            ("one error is tolerated", stats(100, 1, 10), Some(true)),
+            ("high error rate", stats(100, 5, 10), Some(false)),
+            ("all requests fail", stats(6, 6, 10), Some(false)),
+            ("slower within the margin", stats(400, 0, 30), Some(true)),
+            ("brief latency spike", stats(150, 0, 900), None),
+            ("sustained high latency", stats(400, 0, 900), Some(false)),
             (
                 "a few are slow",
                 RequestStats {
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(
             evaluate(&stats(500, 0, 10), &stats(3, 0, 10)),
             None,
-            "nothing to compare with"
+            "too few baseline requests"
         );
     }
 }

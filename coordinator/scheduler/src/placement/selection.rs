@@ -254,7 +254,7 @@ impl Inventory {
                 })
                 .copied()
                 .collect();
-            assert_eq!(ranked, scanned, "a ranking agrees with a scan");
+            assert_eq!(ranked, scanned, "cached ranking differs from a full scan");
         }
     }
 }

@@ -98,7 +98,7 @@ fn uses_best_fit_without_workload_mix() {
         (share_of(400, 0), "node-1-gpu-0"),
         (whole(1, 0), "node-2-gpu-0"),
     ] {
-        let (_, devices) = placed(&mut inventory, &shape).expect("room");
+        let (_, devices) = placed(&mut inventory, &shape).expect("shape should fit");
         assert_eq!(devices, [to], "{shape:?}");
     }
 }
@@ -111,7 +111,7 @@ fn refresh_picks_up_new_rack_label() {
         Arc::make_mut(&mut nodes[at].description).rack = Some("r1".to_owned());
         inventory.refresh_node(&nodes[at]);
     }
-    let ranks = inventory.take(whole(1, 0), 2).expect("room");
+    let ranks = inventory.take(whole(1, 0), 2).expect("gang should fit");
     let on: Vec<String> = ranks.iter().map(|rank| rank.node.to_string()).collect();
     assert_eq!(on, ["node-1", "node-3"]);
 }
@@ -125,10 +125,11 @@ fn cpu_only_request_prefers_spare_cpu_with_known_mix() {
     ];
     let cpu_only = whole(0, 12_000);
     let mix = [(whole(1, 12_000), 10), (cpu_only.clone(), 5)];
-    let (on, _) = placed(&mut inventory_with_mix(&nodes, &mix), &cpu_only).expect("room");
+    let (on, _) =
+        placed(&mut inventory_with_mix(&nodes, &mix), &cpu_only).expect("shape should fit");
     assert_eq!(on, "node-2");
-    let (on, _) = placed(&mut inventory(&nodes), &cpu_only).expect("room");
-    assert_eq!(on, "node-1", "tight packing knows no better");
+    let (on, _) = placed(&mut inventory(&nodes), &cpu_only).expect("shape should fit");
+    assert_eq!(on, "node-1", "best fit ignores the workload mix");
 }
 
 #[test]
@@ -150,7 +151,7 @@ fn fractional_request_leaves_remainder_that_mix_can_fill() {
     assert_eq!(
         chosen,
         Some(vec![devices(&[0])]),
-        "700 holds two of 300 either way"
+        "the device with 700 free still fits two requests of 300"
     );
 }
 
@@ -165,10 +166,10 @@ fn unconstrained_request_avoids_scarce_device_model() {
     let free = whole(1, 1_000);
     let mut inventory = inventory_with_mix(&nodes, &[(bound.clone(), 50), (free.clone(), 50)]);
     for _ in 0..2 {
-        let (on, _) = placed(&mut inventory, &free).expect("room");
+        let (on, _) = placed(&mut inventory, &free).expect("shape should fit");
         assert_eq!(on, "node-2");
     }
-    let (on, _) = placed(&mut inventory, &bound).expect("room");
+    let (on, _) = placed(&mut inventory, &bound).expect("shape should fit");
     assert_eq!(on, "node-1");
 }
 
@@ -214,7 +215,7 @@ fn inventory_tracks_added_changed_and_removed_nodes() {
     assert_eq!(
         inventory.choose(&request, 1),
         None,
-        "a node that left holds nothing"
+        "a removed node must not be chosen"
     );
     let mut elsewhere = node("node-3", "A100-80G", 64_000);
     Arc::make_mut(&mut elsewhere.description).pool = pool_name("gold");
@@ -257,14 +258,14 @@ fn placement_is_independent_of_node_join_order() {
     }
     for name in reused.end_dry_run() {
         let untouched = all.iter().find(|node| node.description.name == name);
-        reused.refresh_node(untouched.expect("a node that joined"));
+        reused.refresh_node(untouched.expect("node should exist"));
     }
     reused.begin_dry_run();
     let mut fresh = inventory(&sorted);
     assert_eq!(
         reused.take(whole(2, 0), 3),
         fresh.take(whole(2, 0), 3),
-        "as before the trial"
+        "the dry run should be rolled back"
     );
 }
 
@@ -404,7 +405,7 @@ proptest! {
                 .count();
             let chosen = inventory.choose(shape, *ranks);
             let taken = inventory.take(shape, *ranks);
-            prop_assert_eq!(&chosen, &taken, "looking and taking agree");
+            prop_assert_eq!(&chosen, &taken, "choose and take should agree");
             prop_assert_eq!(taken.is_some(), hosts >= *ranks, "{} hosts for {:?}", hosts, shape);
             if let Some(taken) = taken {
                 let on: BTreeSet<_> = taken.iter().map(|rank| &rank.node).collect();

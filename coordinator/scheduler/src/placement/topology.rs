@@ -295,13 +295,13 @@ mod tests {
                 [0, 1000, 1000, 1000, 1000, 1000, 1000, 1000],
                 2,
                 &[1, 2],
-                "the island that is begun, the other stays whole",
+                "prefers the partly used island",
             ),
             (
                 [0, 0, 0, 1000, 1000, 1000, 1000, 1000],
                 1,
                 &[3],
-                "the last of an island before one of a whole one",
+                "prefers the last free device of an island",
             ),
             (
                 [0, 1000, 1000, 1000, 0, 0, 1000, 1000],
@@ -374,10 +374,16 @@ mod tests {
                 "the rack with nothing left over",
             ),
             ("abbcc", 3, false, &[1, 2, 0], "no rack holds three"),
-            ("aabbc", 3, true, &[0, 2, 4], "one of each"),
-            ("aab", 3, true, &[0, 2, 1], "and again from the first"),
-            ("--a", 2, false, &[0, 1], "an unknown rack is one more"),
-            ("ab", 3, false, &[0, 1], "no more than there are"),
+            ("aabbc", 3, true, &[0, 2, 4], "one node per rack"),
+            ("aab", 3, true, &[0, 2, 1], "wraps around to the first rack"),
+            (
+                "--a",
+                2,
+                false,
+                &[0, 1],
+                "unlabelled nodes count as one rack",
+            ),
+            ("ab", 3, false, &[0, 1], "too few candidates"),
         ];
         for (racks, ranks, spread, expected, case) in table {
             let found = across_racks(&rack(racks), *ranks, *spread);

@@ -83,7 +83,11 @@ fn long_waiting_gang_holds_reservation_until_it_starts() {
     let forever = world.submit(gpus(1));
     let too_long = world.submit(limited(56, gpus(1)));
     let short = world.submit(limited(50, gpus(1)));
-    assert_eq!(world.plan_and_place(), [short], "gone in time");
+    assert_eq!(
+        world.plan_and_place(),
+        [short],
+        "only the short run can backfill"
+    );
     for run in [holders[0], holders[1], short] {
         world.end(run, 0, EndKind::Exited { code: 0 });
     }
@@ -246,8 +250,8 @@ fn explain_reports_reservation_and_backfill_time_limit() {
         waiting.reasons,
         [
             "2 of 2 nodes: GPUs exhausted",
-            "devices of 2 nodes (node-2, node-1) are kept for it: it starts in 3360 s at the latest, \
-             by the time limits of what runs there"
+            "devices of 2 nodes (node-2, node-1) are kept free for this run: it starts within 3360 s, \
+             based on the time limits of the runs there"
         ]
     );
     for run in [small, pair] {
@@ -255,19 +259,17 @@ fn explain_reports_reservation_and_backfill_time_limit() {
         assert_eq!(waiting.tier, WaitKind::WaitingForReserved);
         assert_eq!(
             waiting.summary,
-            format!("the room that is free is kept for {gang}")
+            format!("the free capacity is reserved for {gang}")
         );
         assert_eq!(
             waiting.reasons,
             [format!(
-                "devices of 2 nodes (node-2, node-1) are kept for {gang}, which has found no room for 300 s"
+                "devices of 2 nodes (node-2, node-1) are reserved for {gang}, which has been waiting for 300 s"
             )]
         );
         assert_eq!(
             waiting.hint.as_deref(),
-            Some(
-                "what will be gone before run-3 starts may use it meanwhile: --time-limit 3300s or less"
-            )
+            Some("to backfill before run-3 starts, use --time-limit 3300s or less")
         );
     }
 }
@@ -302,7 +304,7 @@ fn preemptor_avoids_nodes_reserved_for_run_within_quota() {
     assert_eq!(
         world.plan_and_preempt(),
         [],
-        "its other member would be where nlp starts"
+        "the second rank would need the node reserved for nlp"
     );
     world.cancel(pair);
     world.submit_for("vision", gpus(2));
@@ -403,7 +405,7 @@ fn gang_wait_us(nodes: u32, arrivals: &[Arrival], gang_after: usize) -> Option<u
         }
         for run in world.plan_and_place() {
             let Some(arrival) = shapes.get(&run) else {
-                let since_us = gang.expect("only the gang has no shape").1;
+                let since_us = gang.expect("a run without an arrival must be the gang").1;
                 return Some(world.now_us - since_us);
             };
             let begins_us = world.now_us + arrival.install_s * SECOND_US;
@@ -433,7 +435,7 @@ proptest! {
         let bound_us = 5 * MINUTE_US + longest_us + 2 * LIMIT_OVERHEAD_US;
         prop_assert!(
             waited_us.is_some_and(|waited_us| waited_us <= bound_us),
-            "it waited {waited_us:?} us of at most {bound_us}"
+            "gang waited {waited_us:?} us, expected at most {bound_us}"
         );
     }
 }

@@ -136,7 +136,7 @@ fn run_steps(steps: &[Step]) -> Result<usize, TestCaseError> {
             Step::Plan(should_apply) => {
                 let cached = planner.plan(&world.state, world.now_us);
                 let fresh = plan(&world.state, world.now_us);
-                prop_assert_eq!(&cached, &fresh, "a kept planner and a new one disagree");
+                prop_assert_eq!(&cached, &fresh, "cached and fresh planners disagree");
                 compared += cached.reservations.len();
                 if *should_apply {
                     world.apply(Command::Place(commands::Place {
@@ -171,7 +171,7 @@ fn generated_histories_exercise_reservations() {
     let compared: usize = (0..16)
         .map(|_| {
             let steps = proptest::collection::vec(steps(), 150).new_tree(&mut runner);
-            let steps = steps.expect("steps can be drawn").current();
+            let steps = steps.expect("failed to generate steps").current();
             run_steps(&steps).expect("the planners agree")
         })
         .sum();

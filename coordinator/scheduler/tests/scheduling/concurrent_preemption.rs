@@ -48,7 +48,7 @@ fn requeued_preemptor_loses_its_nomination() {
     world.end(urgent, 0, EndKind::Lost);
     cordon(&mut world, "node-2");
     let reason = world.attempt(stopped[0]).stopping.clone();
-    let reason = reason.expect("it is stopping");
+    let reason = reason.expect("victim should be stopping");
     assert_eq!(reason.preemptor(), Some(urgent));
     assert!(world.state.waiting_preemptor(&reason).is_none());
     let waiting = explain(&world.state, world.run(urgent));
@@ -102,7 +102,10 @@ fn nomination_on_cancelled_runs_devices_counts_against_quota() {
             ..gpus(1)
         },
     );
-    assert!(plan(&world.state, world.now_us).is_empty(), "one is owed");
+    assert!(
+        plan(&world.state, world.now_us).is_empty(),
+        "the quota covers only one run"
+    );
     world.end(guests[1], 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [first]);
     assert!(plan(&world.state, world.now_us).is_empty());
@@ -135,16 +138,16 @@ fn does_not_preempt_for_capacity_nominated_to_another_run() {
 #[test]
 fn skips_nomination_when_limits_would_block_preemptor() {
     let changes: [(&str, Change); 3] = [
-        ("a limit of the only model", |world| {
+        ("per-model limit", |world| {
             world.accept(Command::SetQuota(QuotaChange {
                 model: Some("A100-80G".to_owned()),
                 ..quota("nlp", 0, Some(2), None)
             }));
         }),
-        ("an owner that does not lend", |world| {
+        ("lending limit", |world| {
             world.quota("vision", 1, None, Some(0));
         }),
-        ("a cap in sum of its model", |world| {
+        ("aggregate GPU memory cap", |world| {
             world.set_policy(|policy| {
                 policy.gpu_memory_cap_sums_mib = [("bert*".to_owned(), 100_000)].into();
             });

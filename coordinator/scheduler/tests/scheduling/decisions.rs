@@ -58,8 +58,8 @@ fn replay_detects_different_time_or_digest() {
     };
     assert_eq!(
         replay_decision(&world.state, None, &too_soon),
-        Err("nothing is decided about it".to_owned()),
-        "within its minimum run"
+        Err("no decision for this run".to_owned()),
+        "the victim is within its minimum run time"
     );
     let mut other = decision.clone();
     if let Verdict::Preempted { plan, .. } = &mut other.verdict {
@@ -107,7 +107,7 @@ fn records_wait_only_when_reason_changes() {
     let mut tracker = WaitTracker::default();
     let recorded = tracker.poll(&world.state, world.now_us, "1");
     let [first] = recorded.as_slice() else {
-        panic!("the first in line alone: {recorded:#?}");
+        panic!("expected only the queue head: {recorded:#?}");
     };
     assert_eq!(first.run, Some(waiting));
     assert!(
@@ -129,7 +129,7 @@ fn records_wait_only_when_reason_changes() {
     assert_eq!(
         tracker.poll(&world.state, world.now_us, "1"),
         [],
-        "the next plan takes it"
+        "the next plan places the run"
     );
 }
 
@@ -150,7 +150,7 @@ fn rejected_submission_replays_only_with_its_log_entry() {
     assert_eq!(replay_decision(&before, Some(&entry), &decision), Ok(()));
     assert_eq!(
         replay_decision(&before, None, &decision),
-        Err("its submit is not in the log".to_owned())
+        Err("submission not found in the log".to_owned())
     );
     let fits = Entry {
         command: submit(gpus(1)),
@@ -158,7 +158,7 @@ fn rejected_submission_replays_only_with_its_log_entry() {
     };
     assert_eq!(
         replay_decision(&before, Some(&fits), &decision),
-        Err("it is admitted".to_owned())
+        Err("the submission is accepted".to_owned())
     );
 }
 

@@ -82,7 +82,7 @@ fn zero_half_life_ignores_history_and_out_of_range_is_rejected() {
     assert_eq!(
         first_scheduled(&mut world, "ads", "nlp"),
         tenant_name("ads"),
-        "as they were submitted"
+        "expected submission order"
     );
     for half_life_ms in [1, 59_999, 366 * 24 * 3_600_000, u64::MAX] {
         let mut policy = world.state.policy().clone();
@@ -107,7 +107,10 @@ fn half_life_change_is_not_retroactive() {
     world.now_us += 24 * HOUR_US;
     world.accept(Command::Tick);
     let before = recent_usage(&world, "ads");
-    assert!(before.abs_diff(250) <= 1, "a quarter: {before}");
+    assert!(
+        before.abs_diff(250) <= 1,
+        "expected a quarter of a GPU: {before}"
+    );
     world.set_policy(|policy| policy.fair_share_half_life_ms = 3_600_000);
     assert!(recent_usage(&world, "ads").abs_diff(before) <= 1);
     world.now_us += HOUR_US;
@@ -154,8 +157,8 @@ fn child_usage_counts_for_parent_and_follows_reparenting() {
 fn snapshot_preserves_recent_usage() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     use_one_gpu(&mut world, "ads", 3);
-    let stored = rmp_serde::to_vec_named(&world.state).expect("a state encodes");
-    let restored: State = rmp_serde::from_slice(&stored).expect("a state reads");
+    let stored = rmp_serde::to_vec_named(&world.state).expect("state should serialize");
+    let restored: State = rmp_serde::from_slice(&stored).expect("state should deserialize");
     assert_eq!(restored, world.state);
     assert!(recent_usage(&world, "ads") > 80);
     assert_eq!(
@@ -239,7 +242,11 @@ impl FairShareSim {
             for run in placed {
                 let tenant = self.world.run(run).tenant.clone();
                 let is_team = |name: &String| name == tenant.as_str();
-                let team = self.names.iter().position(is_team).expect("a team");
+                let team = self
+                    .names
+                    .iter()
+                    .position(is_team)
+                    .expect("tenant should be a known team");
                 let duration_hours = self.hours[self.started % self.hours.len()];
                 self.started += 1;
                 let end_us = self.world.now_us + duration_hours * HOUR_US;
@@ -252,7 +259,7 @@ impl FairShareSim {
                     self.submit(team);
                 }
             }
-            let ((at_us, run), _) = self.ends.pop_first().expect("something runs");
+            let ((at_us, run), _) = self.ends.pop_first().expect("a run should be active");
             self.world.now_us = at_us;
             let (node, mut report) = self.world.build_report(run, 0, RankPhase::Ended);
             report.end = Some(end(EndKind::Exited { code: 0 }));
@@ -276,7 +283,7 @@ impl FairShareSim {
             let expected = all * u64::from(*weight) / u64::from(total);
             prop_assert!(
                 gpu_hours.abs_diff(expected) * 100 <= all * tolerance_percent,
-                "{gpu_hours} of {all}, due {expected}: {:?} at {weights:?}",
+                "got {gpu_hours} of {all}, expected {expected}: {:?} with weights {weights:?}",
                 self.gpu_hours
             );
         }
@@ -291,7 +298,9 @@ fn two_to_one_weights_give_two_to_one_gpu_time() {
     for devices in ["3xA100-80G", "4xA100-80G"] {
         let mut teams = FairShareSim::new(devices, &[2, 1], &[3]);
         teams.simulate(30 * DAY, &[0, 1]);
-        teams.check_shares(&[2, 1], 2).expect("their parts");
+        teams
+            .check_shares(&[2, 1], 2)
+            .expect("shares should match weights");
     }
 }
 
@@ -313,7 +322,9 @@ fn idle_tenant_catches_up_within_one_half_life() {
         teams.gpu_hours
     );
     teams.simulate(14 * DAY, &[0, 1]);
-    teams.check_shares(&[1, 1], 4).expect("equal parts");
+    teams
+        .check_shares(&[1, 1], 4)
+        .expect("shares should be equal");
 }
 
 proptest! {

@@ -52,7 +52,7 @@ fn preemption_equalizes_borrowing_and_then_stops() {
     assert_eq!(
         preempt_until_stable(&mut world),
         4,
-        "half of what both borrow"
+        "expected half of the borrowed GPUs"
     );
     assert_eq!(
         (used_gpus(&world, "guests"), used_gpus(&world, "vision")),
@@ -61,7 +61,7 @@ fn preemption_equalizes_borrowing_and_then_stops() {
     assert_eq!(
         preempt_until_stable(&mut world),
         0,
-        "guests wait, and have their part"
+        "guests already have their fair share"
     );
 }
 
@@ -96,7 +96,7 @@ fn quota_reclaim_precedes_fair_share_preemption() {
     }
     let next = world.plan_and_preempt();
     let [next] = next.as_slice() else {
-        panic!("one more for vision, not {next:?} of {guests:?}");
+        panic!("expected one more victim for vision, got {next:?} of {guests:?}");
     };
     let reason = world.attempt(*next).stopping.clone();
     assert_eq!(
@@ -132,7 +132,7 @@ fn least_attained_pool_time_slices_runs() {
     assert!(plan.is_empty(), "both are in the first level: {plan:?}");
     let at_us = plan
         .replan_at_us
-        .expect("a plan is due when it has passed the level");
+        .expect("should replan when the run leaves its level");
     assert_eq!(at_us, placed_us + 3_200 * 1_000_000);
     world.now_us = at_us;
     assert_eq!(world.plan_and_preempt(), [long]);

@@ -34,7 +34,11 @@ fn set_quota(world: &mut World, tenant: &str, pool: &str, gpus: u64, limit: Opti
 }
 
 fn pool_of(world: &World, run: RunId) -> &str {
-    world.run(run).last_pool().expect("an attempt").as_str()
+    world
+        .run(run)
+        .last_pool()
+        .expect("run should have an attempt")
+        .as_str()
 }
 
 #[test]
@@ -85,7 +89,7 @@ fn quota_and_limits_apply_per_candidate_pool() {
     assert_eq!(
         world.run(first).spec.pool,
         Some(pool_name("t4")),
-        "where it may have nothing it could never start"
+        "a pool with a zero limit should be dropped"
     );
     set_quota(&mut world, "nlp", "a100", 0, Some(1));
     let runs = [first, world.submit_for("nlp", both.clone())];
@@ -97,9 +101,9 @@ fn quota_and_limits_apply_per_candidate_pool() {
     assert_eq!(
         (waiting.summary.as_str(), waiting.reasons.as_slice()),
         (
-            "tenant nlp holds 1 of its limit of 1 GPUs in pool a100, and this run asks for 1",
+            "tenant nlp is using 1 of its limit of 1 GPUs in pool a100, and this run requests 1",
             &[
-                "tenant nlp holds 1 of its limit of 1 GPUs in pool t4, and this run asks for 1"
+                "tenant nlp is using 1 of its limit of 1 GPUs in pool t4, and this run requests 1"
                     .to_owned()
             ][..]
         )
@@ -142,7 +146,7 @@ fn run_reclaims_only_in_primary_pool_and_waits_for_victims() {
     assert_eq!(waiting.tier, WaitKind::WaitingForPreempted);
     assert_eq!(
         waiting.reasons,
-        ["they make room in pool t4, and it starts in no other meanwhile"]
+        ["capacity is being freed in pool t4, so fallback pools are not used"]
     );
     world.end(in_t4, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [owner]);
@@ -201,7 +205,7 @@ fn explanation_gives_a_reason_per_pool() {
         explanation(&world),
         (
             WaitKind::NextPlan,
-            "room is free in pool t4; the next plan places it there, after the runs ahead"
+            "capacity is available in pool t4; the next plan will place the run there, after those ahead of it"
                 .to_owned(),
             "no node of pool a100 has room for 1 GPU now; 1 of 1 nodes: GPUs exhausted".to_owned()
         )

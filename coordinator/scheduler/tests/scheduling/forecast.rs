@@ -12,7 +12,8 @@ use platform_spec::{RankPhase, RunId, WorkloadSpec};
 
 fn forecast_for(world: &World, run: RunId) -> StartEstimate {
     let durations = Durations::of(&world.state);
-    start_estimate(world.state.live_copy(), &durations, run, world.now_us).expect("it waits")
+    start_estimate(world.state.live_copy(), &durations, run, world.now_us)
+        .expect("run should be queued")
 }
 
 fn flags(forecast: &StartEstimate) -> Vec<&str> {
@@ -77,7 +78,7 @@ fn lists_blocking_runs_by_latest_end_time() {
             (long, "nlp", 2000, (false, None, Some(7_200_000_000))),
             (forever, "nlp", 1000, (false, None, None)),
         ],
-        "the holder of other models is not in its way"
+        "a run on another GPU model should not block it"
     );
     assert_eq!(forecast.more_holders, 0);
 }
@@ -128,7 +129,7 @@ fn position_reports_tenant_order_and_place_within_tenant() {
     let place = |run| {
         let position = forecast_for(&world, run)
             .position
-            .expect("it is in a queue");
+            .expect("run should be queued");
         (
             position.ahead,
             position.waiting,
@@ -157,11 +158,11 @@ fn tenant_order_reason_shows_usage_quota_and_weight() {
     let nlp = world.submit_for("nlp", gpus(1));
     let position = forecast_for(&world, nlp)
         .position
-        .expect("it is in a queue");
+        .expect("run should be queued");
     assert_eq!(
         position.why.as_deref(),
         Some(
-            "ads goes first: ads holds 2 and held 0 of late (quota 1, weight 2), and nlp holds 2 and held 0 of late"
+            "ads goes first: ads holds 2 and held 0 recently (quota 1, weight 2), and nlp holds 2 and held 0 recently"
         )
     );
 }
@@ -267,7 +268,7 @@ fn suggests_dropping_no_preempt_to_borrow() {
         .iter()
         .map(|holder| holder.run.parse().unwrap())
         .collect();
-    assert_eq!(holders, [queued], "who uses its guarantee up");
+    assert_eq!(holders, [queued], "expected the run that uses up the quota");
 }
 
 #[test]
@@ -280,12 +281,12 @@ fn reports_victims_and_earliest_preemption_time() {
     let placed_us = world.attempt(guest).placed_us;
     let victims = forecast_for(&world, owner)
         .gives_way
-        .expect("the guest does");
+        .expect("guest should be a victim");
     assert_eq!(victims.runs, [guest.to_string()]);
     assert_eq!(
         victims.at_us,
         placed_us + 30_000_000,
-        "after its first while"
+        "expected the end of the minimum run time"
     );
 }
 
@@ -311,11 +312,7 @@ fn capacity_needed_by_runs_ahead_is_unavailable() {
     let ahead = world.submit(priority(5, gpus(2)));
     let behind = world.submit(gpus(1));
     let waiting = explain(&world.state, world.run(behind));
-    assert_eq!(
-        waiting.tier,
-        WaitKind::NextPlan,
-        "nobody holds anything yet"
-    );
+    assert_eq!(waiting.tier, WaitKind::NextPlan, "no GPU is allocated yet");
     let forecast = forecast_for(&world, behind);
     assert!(!forecast.starts_now);
     let waiting = waiting.with_estimate(&forecast);
@@ -323,7 +320,7 @@ fn capacity_needed_by_runs_ahead_is_unavailable() {
     assert_eq!(
         flags(&forecast),
         [""; 0],
-        "the one ahead is left alone for its first while"
+        "the minimum run time protects the run ahead"
     );
     assert!(forecast_for(&world, ahead).starts_now);
 }
@@ -358,12 +355,12 @@ fn suggests_time_limit_that_allows_backfill() {
         .changes
         .iter()
         .find(|change| change.flags.starts_with("--time-limit "))
-        .expect("what is short goes past");
+        .expect("should suggest a time limit");
     assert!(limit.words.contains(&gang.to_string()), "{limit:?}");
     let seconds: u64 = limit.flags["--time-limit ".len()..]
         .trim_end_matches('s')
         .parse()
-        .expect("seconds");
+        .expect("limit should be in seconds");
     assert_eq!(world.plan_and_place(), []);
     let short = world.submit(with_time_limit(seconds, gpus(1)));
     assert_eq!(world.plan_and_place(), [short]);

@@ -82,16 +82,20 @@ fn idle_run_is_flagged_warned_and_stopped_in_three_log_entries() {
     let began_us = fixture.world.now_us;
     let entries = fixture.world.entries.len();
     fixture.run_at(0.0, 20 * MINUTE_US);
-    let since_us = fixture.idle_since().expect("it idles");
+    let since_us = fixture.idle_since().expect("run should be idle");
     assert!(since_us > began_us && since_us <= began_us + SAMPLE_INTERVAL_US);
     fixture.run_at(0.0, 15 * MINUTE_US);
-    let idle = fixture.world.attempt(fixture.run).idle.expect("it idles");
-    let warned_us = idle.warned_us.expect("it is warned");
+    let idle = fixture
+        .world
+        .attempt(fixture.run)
+        .idle
+        .expect("run should be idle");
+    let warned_us = idle.warned_us.expect("run should be warned");
     assert_eq!(warned_us, since_us + 30 * MINUTE_US);
     fixture.run_at(0.0, 90 * MINUTE_US);
     assert!(fixture.world.attempt(fixture.run).stopping.is_some());
     let count = fixture.world.entries.len() - entries;
-    assert_eq!(count, 3, "idle, warned, stopped: no entry for a reading");
+    assert_eq!(count, 3, "expected only the idle, warning and stop entries");
 }
 
 #[test]
@@ -115,7 +119,10 @@ fn high_memory_with_low_utilization_is_not_idle() {
     }
     assert_eq!(fixture.idle_since(), None);
     fixture.run_at(0.0, 10 * MINUTE_US);
-    assert!(fixture.idle_since().is_some(), "freed, and still not used");
+    assert!(
+        fixture.idle_since().is_some(),
+        "should be idle once memory is freed"
+    );
     fixture.sample([
         Some((Some(0.0), Some(half_mib))),
         Some((Some(0.0), Some(10))),
@@ -128,15 +135,12 @@ fn missing_readings_never_count_as_idle() {
     type Readings = [Option<(Option<f64>, Option<u64>)>; 2];
     let idle = Some((Some(0.0), Some(10)));
     let table: [(&str, Readings); 6] = [
-        ("both agents are away", [None, None]),
-        ("one agent is away", [idle, None]),
+        ("both agents are down", [None, None]),
+        ("one agent is down", [idle, None]),
         ("compute is not supported", [idle, Some((None, Some(10)))]),
         ("memory is not supported", [idle, Some((Some(0.0), None))]),
         ("nothing is supported", [Some((None, None)); 2]),
-        (
-            "a reading is no number",
-            [idle, Some((Some(f64::NAN), Some(10)))],
-        ),
+        ("a reading is NaN", [idle, Some((Some(f64::NAN), Some(10)))]),
     ];
     for (case, readings) in table {
         let mut fixture = IdleFixture::new();
@@ -153,10 +157,12 @@ fn missing_readings_never_count_as_idle() {
         }
         assert_eq!(fixture.idle_since(), None, "{case}");
         fixture.run_at(0.0, 20 * MINUTE_US);
-        let since_us = fixture.idle_since().expect("read again");
+        let since_us = fixture
+            .idle_since()
+            .expect("should be idle once readings resume");
         assert!(
             since_us > fixture.world.now_us - 20 * MINUTE_US,
-            "{case}: from the readings that came again"
+            "{case}: idle period should start when readings resume"
         );
     }
 }
@@ -165,14 +171,18 @@ fn missing_readings_never_count_as_idle() {
 fn new_leader_resets_idle_periods() {
     let mut fixture = IdleFixture::new();
     fixture.run_at(0.0, 100 * MINUTE_US);
-    let warned = fixture.world.attempt(fixture.run).idle.expect("it idles");
+    let warned = fixture
+        .world
+        .attempt(fixture.run)
+        .idle
+        .expect("run should be idle");
     assert!(warned.warned_us.is_some());
     // Three hours later, another leader.
     fixture.watch = IdleMonitor::default();
     fixture.world.now_us += 180 * MINUTE_US;
     fixture.world.accept(Command::Tick);
     assert!(fixture.world.attempt(fixture.run).stopping.is_none());
-    assert_eq!(fixture.poll(), 1, "it does not know of any idleness");
+    assert_eq!(fixture.poll(), 1, "new leader should clear the idle period");
     assert_eq!(fixture.idle_since(), None);
     fixture.run_at(0.0, 31 * MINUTE_US);
     assert!(fixture.world.attempt(fixture.run).stopping.is_none());
@@ -193,7 +203,11 @@ fn frozen_or_rewound_clock_does_not_extend_idle_period() {
     fixture.world.now_us -= MINUTE_US;
     fixture.poll();
     fixture.run_at(0.0, 4 * MINUTE_US);
-    assert_eq!(fixture.idle_since(), None, "the stretch began anew");
+    assert_eq!(
+        fixture.idle_since(),
+        None,
+        "idle period should have restarted"
+    );
 }
 
 #[test]
@@ -209,7 +223,7 @@ fn readings_near_threshold_do_not_flap() {
     assert_eq!(fixture.world.entries.len(), entries);
     assert!(
         fixture.idle_since().is_some(),
-        "idle still, by its line back"
+        "should stay idle below the exit threshold"
     );
     fixture.run_at(12.0, 6 * MINUTE_US);
     assert_eq!(fixture.idle_since(), None);
@@ -250,7 +264,7 @@ fn new_attempt_or_policy_resets_idle_period() {
         };
     });
     fixture.run_at(0.0, SAMPLE_INTERVAL_US);
-    assert_eq!(fixture.idle_since(), None, "nobody is watched any more");
+    assert_eq!(fixture.idle_since(), None, "idle detection is disabled");
     fixture
         .world
         .set_policy(|policy| policy.idle = IdlePolicy::default());
@@ -268,5 +282,9 @@ fn new_attempt_or_policy_resets_idle_period() {
         fixture.world.report(run, member, RankPhase::Running);
     }
     fixture.run_at(0.0, 4 * MINUTE_US);
-    assert_eq!(fixture.idle_since(), None, "a new attempt has its own time");
+    assert_eq!(
+        fixture.idle_since(),
+        None,
+        "a new attempt should start a new window"
+    );
 }

@@ -83,10 +83,7 @@ fn gang_is_placed_on_distinct_nodes_or_not_at_all() {
     assert!(plan(&world.state, world.now_us).is_empty());
     let waiting = explain(&world.state, world.run(pair));
     assert_eq!(waiting.tier, WaitKind::WaitingForGang);
-    assert_eq!(
-        waiting.summary,
-        "1 of the 2 nodes it needs at once have room"
-    );
+    assert_eq!(waiting.summary, "only 1 of the 2 required nodes have room");
     assert_eq!(waiting.reasons, ["1 of 2 nodes: GPUs exhausted"]);
     world.end(holder, 0, EndKind::Exited { code: 0 });
     let placements = plan(&world.state, world.now_us).placements;
@@ -95,7 +92,11 @@ fn gang_is_placed_on_distinct_nodes_or_not_at_all() {
         .iter()
         .map(|m| m.node.as_str())
         .collect();
-    assert_eq!(nodes, ["node-2", "node-1"], "the tightest first");
+    assert_eq!(
+        nodes,
+        ["node-2", "node-1"],
+        "expected the tightest fit first"
+    );
 }
 
 #[test]
@@ -114,7 +115,7 @@ fn fractions_pack_onto_fullest_device_that_fits() {
     assert_eq!(
         device_of(whole),
         device("node-1", 0),
-        "a whole one was kept free"
+        "one GPU should have stayed free"
     );
 }
 
@@ -354,6 +355,6 @@ fn explains_waits_with_node_counts() {
     assert_eq!(waiting.tier, WaitKind::OverLimit);
     assert_eq!(
         waiting.summary,
-        "tenant default holds 2 of its limit of 2.5 GPUs in pool default, and this run asks for 1"
+        "tenant default is using 2 of its limit of 2.5 GPUs in pool default, and this run requests 1"
     );
 }

@@ -55,7 +55,7 @@ fn plan_searches_once_per_shape_regardless_of_queue_length() {
     let mut planner = Planner::default();
     let (plan, searches) = planner.plan_counted(&state, 1_000_000);
     assert!(plan.is_empty());
-    assert!(searches <= shapes.len() + 1, "{searches} looks");
+    assert!(searches <= shapes.len() + 1, "{searches} searches");
     // The next that comes free is the other's, as it holds nothing and a long queue is but one turn.
     let (node, mut report) = world.build_report(held, 0, RankPhase::Ended);
     report.end = Some(end(EndKind::Exited { code: 0 }));
@@ -69,5 +69,5 @@ fn plan_searches_once_per_shape_regardless_of_queue_length() {
     let (plan, searches) = planner.plan_counted(&state, 1_000_000);
     let placed: Vec<_> = plan.placements.iter().map(|placed| placed.run).collect();
     assert_eq!(placed, [modest]);
-    assert!(searches <= shapes.len() + 1, "{searches} looks");
+    assert!(searches <= shapes.len() + 1, "{searches} searches");
 }

@@ -38,13 +38,22 @@ fn idle_quota_is_borrowed_up_to_lending_limit() {
     for _ in 0..8 {
         world.submit_for("guests", gpus(1));
     }
-    assert_eq!(world.plan_and_place().len(), 4, "2 of nobody, 2 lent");
-    let waiting = world.state.live().last().copied().expect("one waits");
+    assert_eq!(
+        world.plan_and_place().len(),
+        4,
+        "2 unassigned GPUs and 2 lent"
+    );
+    let waiting = world
+        .state
+        .live()
+        .last()
+        .copied()
+        .expect("a run should be queued");
     let waiting = explain(&world.state, world.run(waiting));
     assert_eq!(waiting.tier, WaitKind::OverQuota);
     assert_eq!(
         waiting.summary,
-        "it would borrow 1 GPUs in pool default: 4 are idle, and 4 of them are not lent"
+        "the run would borrow 1 GPUs in pool default: 4 are idle, but lending limits reserve 4 of them"
     );
 }
 
@@ -63,18 +72,20 @@ fn owner_reclaims_after_minimum_run_time_and_grace_period() {
     assert_eq!(
         deferred_plan.replan_at_us,
         Some(placed_us + world.state.policy().minimum_run_ms * 1000),
-        "it says when to look again"
+        "plan should set a replan time"
     );
     let waiting = explain(&world.state, world.run(owner));
     assert_eq!(
         waiting.reasons,
         [
             "1 of 1 nodes: GPUs exhausted",
-            "run-1, run-2, run-3, run-4 may have to give way to it, once each has run for 30 s",
-            "devices of 1 node (node-1) are kept for it: it starts in 60 s at the latest, as those who borrow there give way",
+            "run-1, run-2, run-3, run-4 may be preempted for this run after running for 30 s",
+            "devices of 1 node (node-1) are kept free for this run: it starts within 60 s, once borrowers are preempted",
         ]
     );
-    world.now_us = deferred_plan.replan_at_us.expect("a time");
+    world.now_us = deferred_plan
+        .replan_at_us
+        .expect("plan should set a replan time");
     let stopped = world.plan_and_preempt();
     assert_eq!(stopped, [borrowers[0], borrowers[1]]);
     assert_eq!(
@@ -85,7 +96,10 @@ fn owner_reclaims_after_minimum_run_time_and_grace_period() {
     assert!(plan(&world.state, world.now_us + MINUTE_US).is_empty());
     stop(&mut world, &stopped[..1]);
     let latecomer = world.submit_for("guests", gpus(1));
-    assert!(plan(&world.state, world.now_us).is_empty(), "it is held");
+    assert!(
+        plan(&world.state, world.now_us).is_empty(),
+        "freed GPU should be reserved"
+    );
     stop(&mut world, &stopped[1..]);
     assert_eq!(world.plan_and_place(), [owner]);
     assert!(world.state.queues().contains(world.run(latecomer)));
@@ -118,7 +132,7 @@ fn node_is_reserved_for_owner_during_borrowers_minimum_run_time() {
     let deferred_plan = plan(&world.state, world.now_us);
     world.now_us = deferred_plan
         .replan_at_us
-        .expect("when the other may be stopped");
+        .expect("plan should set a replan time");
     assert_eq!(world.plan_and_preempt(), [long]);
     stop(&mut world, &[long]);
     assert_eq!(world.plan_and_place(), [owner]);
@@ -336,7 +350,10 @@ fn preemptor_gets_freed_gpus_before_older_runs() {
     stop(&mut world, &stopped);
     assert_eq!(world.plan_and_place(), [urgent]);
     assert!(world.state.queues().contains(world.run(other)));
-    assert!(!world.run(urgent).has_claim, "it has what it was owed");
+    assert!(
+        !world.run(urgent).has_claim,
+        "preemption should be complete"
+    );
 }
 
 #[test]
@@ -416,7 +433,7 @@ fn unlendable_quota_stays_reserved_while_owner_awaits_victims() {
     assert_eq!(
         world.plan_and_place(),
         [owner, borrower],
-        "at its old place"
+        "victim should keep its queue position"
     );
     assert!(world.state.queues().contains(world.run(other)));
 }

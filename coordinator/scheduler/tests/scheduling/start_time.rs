@@ -42,8 +42,11 @@ fn time_limit_bounds_start_of_next_run() {
     let started_us = world.now_us;
     world.now_us += 100 * SECOND_US;
     let queued = world.submit(gpus(1));
-    let estimate = estimate_start(&world, queued).expect("a limit is known");
-    assert_eq!(estimate.earliest_us, world.now_us, "it may end at once");
+    let estimate = estimate_start(&world, queued).expect("time limit should give an estimate");
+    assert_eq!(
+        estimate.earliest_us, world.now_us,
+        "the blocking run may end immediately"
+    );
     assert_eq!(estimate.latest_us, started_us + 600 * SECOND_US);
     assert!(estimate.contains(world.now_us) && !estimate.contains(started_us));
 }
@@ -65,14 +68,14 @@ fn estimates_from_runs_of_same_user_and_model() {
     world.now_us += 150 * SECOND_US;
     let first = world.submit(bert());
     let second = world.submit(bert());
-    let estimate = estimate_start(&world, first).expect("five are known");
+    let estimate = estimate_start(&world, first).expect("five past runs should give an estimate");
     assert_eq!(
         estimate.earliest_us,
         placed_us + 200 * SECOND_US,
-        "it has outlasted the first"
+        "the blocking run has outlasted the shortest sample"
     );
     assert_eq!(estimate.latest_us, placed_us + 500 * SECOND_US);
-    let behind = estimate_start(&world, second).expect("the one before it is known too");
+    let behind = estimate_start(&world, second).expect("second run should have an estimate");
     assert_eq!(behind.earliest_us, placed_us + 300 * SECOND_US);
     assert_eq!(behind.latest_us, placed_us + 1_000 * SECOND_US);
 }
@@ -81,7 +84,7 @@ fn estimates_from_runs_of_same_user_and_model() {
 fn run_with_free_capacity_starts_now() {
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     let queued = world.submit(gpus(1));
-    let estimate = estimate_start(&world, queued).expect("there is room");
+    let estimate = estimate_start(&world, queued).expect("free capacity should give an estimate");
     assert_eq!(
         (estimate.earliest_us, estimate.latest_us),
         (world.now_us, world.now_us)
@@ -95,7 +98,7 @@ fn owner_starts_after_borrowers_minimum_run_time() {
     world.plan_and_place();
     world.quota("nlp", 1, None, None);
     let owner = world.submit_for("nlp", gpus(1));
-    let estimate = estimate_start(&world, owner).expect("it is owed");
+    let estimate = estimate_start(&world, owner).expect("reclaim should give an estimate");
     assert_eq!(
         estimate.latest_us,
         world.attempt(guest).placed_us + 30 * SECOND_US
@@ -116,6 +119,7 @@ fn estimate_batches_many_completions_into_few_plans() {
         nodes: 2,
         ..gpus(8)
     });
-    let estimate = estimate_start(&world, queued).expect("every holder is known");
+    let estimate =
+        estimate_start(&world, queued).expect("every blocking run has a duration history");
     assert_eq!(estimate.latest_us, world.now_us + 30 * SECOND_US);
 }

@@ -53,7 +53,7 @@ fn time_slicing_preempts_borrowed_gpus_but_not_quota() {
     assert_eq!(
         world.plan_and_preempt(),
         [],
-        "ads lacks its part, and has had more"
+        "ads is below its fair share but has more attained service"
     );
 }
 
@@ -97,7 +97,7 @@ fn with_aged_run(level: u32) -> (World, RunId) {
     assert_eq!(
         world.plan_and_place(),
         [long],
-        "it goes before the first level"
+        "the aged run should precede the first level"
     );
     (world, long)
 }
@@ -179,13 +179,13 @@ fn small_run_migrates_so_large_run_fits() {
     let world = least_attained_world(TWO_NODES, TIME_SHARING_LEVEL);
     let (mut world, small_runs, large) = fragmented(world, gpus(1));
     let [moved] = world.plan_and_preempt()[..] else {
-        panic!("one of {small_runs:?} moves");
+        panic!("expected one of {small_runs:?} to migrate");
     };
     assert_eq!(
         reason(&world, moved),
         Some(StopReason::Moved { claimant: large })
     );
-    assert_eq!(world.plan_and_preempt(), [], "no other moves meanwhile");
+    assert_eq!(world.plan_and_preempt(), [], "expected no second migration");
     world.end(moved, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [large, moved]);
 }

@@ -104,7 +104,7 @@ fn gang_stays_in_one_rack_unless_spread() {
     assert_eq!(
         nodes_of(&world, packed),
         ["node-1", "node-3"],
-        "none left over"
+        "expected the rack that fits exactly"
     );
     world.end(packed, 0, EndKind::Exited { code: 0 });
     world.end(packed, 1, EndKind::Exited { code: 0 });

@@ -113,7 +113,7 @@ fn combined_sibling_reclaims_stay_within_parent_quota() {
     assert_eq!(stopped.len(), 2, "{stopped:?}");
     assert!(
         stopped.contains(&sibling),
-        "the sibling gives before the others: {stopped:?} of {unrelated:?} and {last}"
+        "sibling should be preempted first: got {stopped:?}, others are {unrelated:?} and {last}"
     );
 }
 
@@ -158,7 +158,10 @@ fn victim_gpus_stay_reserved_after_memory_cap_change() {
     world.submit(gpus(2));
     assert_eq!(world.plan_and_preempt(), [low]);
     world.submit(gpus(1));
-    assert!(plan(&world.state, world.now_us).is_empty(), "both are kept");
+    assert!(
+        plan(&world.state, world.now_us).is_empty(),
+        "both are reserved"
+    );
 }
 
 #[test]
@@ -174,7 +177,10 @@ fn gpus_of_cancelled_run_are_reserved_for_preemptor() {
     assert_eq!(world.plan_and_preempt(), [low]);
     world.end(low, 0, EndKind::Stopped);
     world.submit(gpus(1));
-    assert!(plan(&world.state, world.now_us).is_empty(), "both are kept");
+    assert!(
+        plan(&world.state, world.now_us).is_empty(),
+        "both are reserved"
+    );
     world.end(cancelled, 0, EndKind::Stopped);
     assert_eq!(world.plan_and_place(), [urgent]);
 }
@@ -231,6 +237,6 @@ fn reclaims_for_identical_runs_without_waiting() {
     assert_eq!(
         stopped.len(),
         7,
-        "the 6 that it is owed, and its half of what is lent: {stopped:?}"
+        "expected 6 for quota and 1 for fair share: {stopped:?}"
     );
 }

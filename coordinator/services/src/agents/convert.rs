@@ -197,36 +197,36 @@ pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
                     format!("cancelled by {}", cancelled.by)
                 }
                 (StopReason::Cancelled, None) => "cancelled".to_owned(),
-                (StopReason::MemberFailed, _) => "another member of its gang ended".to_owned(),
+                (StopReason::MemberFailed, _) => "another rank of the gang ended".to_owned(),
                 (StopReason::Idle, _) => match run
                     .cancelled
                     .as_ref()
                     .and_then(|cancelled| cancelled.reason.as_deref())
                 {
                     Some(reason) => reason.to_owned(),
-                    None => "its devices idled".to_owned(),
+                    None => "its GPUs were idle".to_owned(),
                 },
                 (StopReason::Stalled, _) => {
                     "it stalled for longer than its --stall-timeout".to_owned()
                 }
-                (StopReason::Evicted, _) => "its node is drained".to_owned(),
+                (StopReason::Evicted, _) => "its node is being drained".to_owned(),
                 (StopReason::Quarantined { why }, _) => {
-                    format!("it goes on elsewhere, for a device that it held is not fit: {why}")
+                    format!("requeued because one of its devices is unhealthy: {why}")
                 }
                 (StopReason::Preempted { claimant }, _) => {
-                    format!("preempted by {claimant} of higher priority")
+                    format!("preempted by higher-priority {claimant}")
                 }
                 (StopReason::Reclaimed { claimant }, _) => {
-                    format!("the quota it borrowed went back to {claimant}")
+                    format!("borrowed quota was reclaimed for {claimant}")
                 }
-                (StopReason::FairShare { claimant }, _) => format!(
-                    "its tenant borrowed more than its part, and {claimant} has some of it now"
-                ),
+                (StopReason::FairShare { claimant }, _) => {
+                    format!("preempted by {claimant}: the tenant borrowed more than its fair share")
+                }
                 (StopReason::TimeSlice { claimant }, _) => format!(
-                    "{claimant} has had less GPU time and goes first; this one goes on in its turn"
+                    "preempted by {claimant}, which has used less GPU time; this run will resume later"
                 ),
                 (StopReason::Moved { claimant }, _) => {
-                    format!("it moves to another node, so that {claimant} fits on this one")
+                    format!("moving to another node so that {claimant} fits on this one")
                 }
             },
         ),

@@ -30,7 +30,7 @@ pub async fn run(driver: DriverHandle, sessions: AgentSessions) {
             Err(RecvError::Lagged(skipped)) => {
                 tracing::warn!(
                     skipped,
-                    "fell behind the log; telling every agent everything"
+                    "dispatcher lagged behind the log; resending full state to all agents"
                 );
                 let nodes: Vec<NodeName> =
                     driver.read(|state| state.nodes().keys().cloned().collect());

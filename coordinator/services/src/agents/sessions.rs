@@ -410,7 +410,7 @@ impl AgentSessions {
         };
         let is_sent = session.outgoing.try_send(Ok(message)).is_ok();
         if !is_sent {
-            tracing::warn!(%node, "the agent does not read its session; cutting it off");
+            tracing::warn!(%node, "agent send queue is full or closed; disconnecting");
             inner.sessions.remove(node);
         }
         is_sent
@@ -563,7 +563,7 @@ fn fail_unsupported_workloads(desired: &mut Desired, level: u32) {
         let uses_indexes = !workload.package_indexes.is_empty() && !path.is_empty();
         let launch = LaunchOptions::from_wire(&workload.launch).unwrap_or_default();
         if uses_indexes && level < PACKAGE_INDEXES_LEVEL {
-            path.push_str(": the policy binds packages to indexes, and this node's agent is too old to keep to them");
+            path.push_str(": the policy binds packages to indexes, and this node's agent is too old to enforce that");
         } else if level < launch.feature_level() {
             path.push_str(": this node's agent is too old for the run's options");
         }
@@ -587,12 +587,8 @@ mod tests {
     #[test]
     fn tracks_unsent_ranks_from_node_reports() {
         let sessions = AgentSessions::new(RunTokens::new("a key"));
-        let node = NodeName::new("node-1").expect("a good name");
-        assert_eq!(
-            sessions.has_unsent(key(1), &node),
-            None,
-            "it was not heard yet"
-        );
+        let node = NodeName::new("node-1").expect("valid name");
+        assert_eq!(sessions.has_unsent(key(1), &node), None, "no report yet");
         // A leader that took over hears of runs that ended before.
         sessions.set_unsent(&node, [key(1)]);
         assert_eq!(sessions.has_unsent(key(1), &node), Some(true));
@@ -620,7 +616,7 @@ mod tests {
             key_hash: None,
         };
         let sent_path = |level: u32, index: Option<&str>, shm_size_mib| {
-            let node = NodeName::new("node-1").expect("a good name");
+            let node = NodeName::new("node-1").expect("valid name");
             let (outgoing, mut sent) = mpsc::channel(1);
             sessions.open(&node, &agent, level, outgoing);
             let workload = Workload {
@@ -647,14 +643,14 @@ mod tests {
             sessions.send_desired(&node, desired);
             let message = sent
                 .try_recv()
-                .expect("it was sent")
-                .expect("no error")
+                .expect("message should be queued")
+                .expect("message should not be an error")
                 .message;
             let Some(coordinator_message::Message::Desired(desired)) = message else {
                 panic!("{message:?}");
             };
             let workload = desired.upsert[0].workload.clone();
-            workload.expect("it has one").requirements_path
+            workload.expect("workload should be set").requirements_path
         };
         let index = Some("https://packages.example/simple");
         assert_eq!(sent_path(FEATURE_LEVEL, index, Some(1)), "own.txt");

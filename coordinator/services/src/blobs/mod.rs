@@ -173,7 +173,7 @@ impl Blobs {
                 Some(Ok(Err(status))) => last_error = Some(status),
                 Some(Err(error)) => last_error = Some(Status::internal(error.to_string())),
                 None => {
-                    let status = last_error.unwrap_or_else(|| Status::unavailable("no answer"));
+                    let status = last_error.unwrap_or_else(|| Status::unavailable("no response"));
                     return Err(unavailable(&status));
                 }
             }
@@ -270,7 +270,7 @@ impl Blobs {
                     tracing::warn!(
                         peer,
                         message = status.message(),
-                        "cannot look for a blob there"
+                        "failed to fetch blob from peer"
                     );
                     continue;
                 }

@@ -121,12 +121,12 @@ impl Replication {
         let mut listings = Vec::new();
         match self.blobs.local.inventory().await {
             Ok(own) => listings.push((self.own_id, (own, self.blobs.local.space()))),
-            Err(error) => tracing::error!(%error, "cannot list the file store"),
+            Err(error) => tracing::error!(%error, "failed to list the file store"),
         }
         for (peer, request) in requests {
             match request.await {
                 Ok(Ok(Ok(listing))) => listings.push((peer, listing)),
-                failure => tracing::debug!(peer, ?failure, "a coordinator did not list its files"),
+                failure => tracing::debug!(peer, ?failure, "failed to list a peer's files"),
             }
         }
         let (mut stored, mut disks) = (BTreeMap::new(), BTreeMap::new());
@@ -258,7 +258,7 @@ impl Replication {
         metrics::counter!("coordinator_files_repaired_total").increment(copied);
         match last_error {
             Some(error) => {
-                tracing::warn!(copied, %error, "some files could not be repaired; the next round tries again")
+                tracing::warn!(copied, %error, "failed to repair some files; retrying in the next round")
             }
             None if copied > 0 => {
                 tracing::info!(copied, "copied missing files from other coordinators")

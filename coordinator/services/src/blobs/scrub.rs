@@ -19,7 +19,7 @@ pub(super) async fn run(blobs: &Blobs) {
         let started = Instant::now();
         match pass(blobs).await {
             Ok(()) => metrics::counter!("coordinator_scrub_passes_total").increment(1),
-            Err(error) => tracing::warn!(%error, "cannot scrub the file store"),
+            Err(error) => tracing::warn!(%error, "failed to scrub the file store"),
         }
         pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
     }

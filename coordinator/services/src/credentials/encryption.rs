@@ -67,7 +67,7 @@ impl SecretCipher {
                 associated_data(tenant, name),
                 &mut ciphertext,
             )
-            .expect("no value comes near the 256 GiB that the cipher takes");
+            .expect("values are far below the cipher's 256 GiB limit");
         ciphertext.splice(0..0, nonce);
         Ok(ciphertext)
     }
@@ -119,7 +119,7 @@ fn load_or_create_key(data_folder: &Path) -> Result<String, FileError> {
         Ok(key) if key.trim().len() >= 64 => Ok(key),
         Ok(_) => Err(file_error(std::io::Error::new(
             ErrorKind::InvalidData,
-            "it is cut short; bring it back from a backup, or remove it and set the secrets anew",
+            "key file is truncated; restore it from a backup, or remove it and set the secrets again",
         ))),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let key = secrets::join_secret().map_err(|error| file_error(error.into()))?;
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(cipher.decrypt(&nlp, "KEY", &changed), None);
         assert_eq!(cipher.decrypt(&nlp, "KEY", &ciphertext[..5]), None);
         let again = cipher.encrypt(&nlp, "KEY", "s3cret").unwrap();
-        assert_ne!(again, ciphertext, "nobody sees that a value came back");
+        assert_ne!(again, ciphertext, "ciphertexts should not repeat");
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub struct MemberInfo {
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     /// It is one already.
-    #[error("{} holds coordinator {id} of a cluster already", folder.display())]
+    #[error("{} already contains coordinator {id} of a cluster", folder.display())]
     Exists {
         /// Its folder.
         folder: PathBuf,
@@ -64,14 +64,14 @@ pub enum MemberError {
         id: u64,
     },
     /// The folder has served without a cluster.
-    #[error("{} holds a coordinator that serves alone", folder.display())]
+    #[error("{} contains a standalone coordinator", folder.display())]
     Standalone {
         /// Its folder.
         folder: PathBuf,
     },
     /// Its log is gone.
     #[error(
-        "the log of coordinator {id} is gone from {}: it must not vote as if it had never been", folder.display()
+        "the Raft log of coordinator {id} is missing from {}: voting with an empty log is unsafe", folder.display()
     )]
     LogMissing {
         /// Its folder.
@@ -140,7 +140,7 @@ impl Member {
             ..
         } = response
         else {
-            let reason = "it did not say who we are".to_owned();
+            let reason = "the join response has no coordinator id".to_owned();
             let address = join_address.to_owned();
             return Err(CallError::Unavailable { address, reason }.into());
         };
@@ -279,13 +279,13 @@ pub async fn maintain(member: Arc<Member>, driver: DriverHandle, shutdown: Cance
             announce(&member).await.err()
         };
         if let Some(error) = &retry {
-            tracing::warn!(%error, "the cluster does not know this coordinator's address or program yet");
+            tracing::warn!(%error, "failed to announce this coordinator's address and feature level");
         }
         tokio::select! {
             () = shutdown.cancelled() => return,
             _ = renewals.tick() => {
                 if let Err(error) = member.renew() {
-                    tracing::error!(%error, "no new certificate; the old one holds for half a day more");
+                    tracing::error!(%error, "failed to renew the certificate; the current one expires in 12 hours");
                 }
             }
             () = tokio::time::sleep(ANNOUNCE_RETRY_INTERVAL), if retry.is_some() => {}

@@ -2,7 +2,7 @@
 
 /// No randomness could be had from the kernel.
 #[derive(Debug, thiserror::Error)]
-#[error("the kernel gave no random bytes: {0}")]
+#[error("failed to get random bytes from the OS: {0}")]
 pub struct RandomError(String);
 
 impl From<RandomError> for std::io::Error {

@@ -79,8 +79,8 @@ impl SsoClient {
         let settings = state.sso_settings()?;
         let client_secret = state.encrypted_client_secret().map(|ciphertext| {
             self.decrypt(settings, SsoSecretKind::ClientSecret, ciphertext).ok_or_else(|| {
-                Rejection::refused("the client secret was sealed by another cluster")
-                    .hint("a platform administrator sets it again: platform sso set --client-secret-file FILE")
+                Rejection::refused("the client secret was encrypted by another cluster")
+                    .hint("ask a platform administrator to set it again: platform sso set --client-secret-file FILE")
             })
         });
         let registration = ClientRegistration {

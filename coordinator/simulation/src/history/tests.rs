@@ -19,7 +19,7 @@ const SECOND_US: u64 = 1_000_000;
 const SINCE_US: u64 = 1_000_000 * SECOND_US;
 
 fn tenant(name: &str) -> TenantName {
-    TenantName::new(name).expect("a good name")
+    TenantName::new(name).expect("valid name")
 }
 
 fn quota_entry(name: &str, gpus: u64) -> QuotaChange {
@@ -37,7 +37,7 @@ fn quota_entry(name: &str, gpus: u64) -> QuotaChange {
 fn initial_state(nodes: u64) -> State {
     let mut sim = DryRun::new(State::default(), SINCE_US);
     for node in 0..nodes {
-        let name = NodeName::new(&format!("node-{node}")).expect("a good name");
+        let name = NodeName::new(&format!("node-{node}")).expect("valid name");
         let devices = (0..8).map(|index| DeviceDescription {
             id: DeviceId(format!("{name}-{index}").into()),
             index,
@@ -106,7 +106,7 @@ fn past_run(id: u64, name: &str, gpus: u32, arrival_s: u64, duration_s: u64) -> 
             ..WorkloadSpec::plain()
         },
         tenant: tenant(name),
-        user: UserName::new("ana").expect("a good name"),
+        user: UserName::new("ana").expect("valid name"),
         submitted_us,
         array: None,
         attempts: vec![AllocationPeriod {
@@ -167,7 +167,10 @@ fn queued_run_starts_when_gpus_are_freed() {
     assert_eq!(figures.gpu_us, 8 * 500 * SECOND_US);
     let priced = u64::try_from(2_500_000_u128 * u128::from(figures.gpu_us) / 3_600_000_000);
     assert!(
-        figures.cost_micro.abs_diff(priced.expect("a price")) <= 20,
+        figures
+            .cost_micro
+            .abs_diff(priced.expect("cost fits in u64"))
+            <= 20,
         "{figures:?}"
     );
 }
@@ -188,7 +191,7 @@ fn proposed_quotas_shift_gpus_between_tenants() {
         quotas: vec![quota_entry("nlp", 8), quota_entry("vision", 0)],
         ..ProposedChanges::default()
     };
-    let proposed = propose(initial_state(1), &changes).expect("in another order they fit");
+    let proposed = propose(initial_state(1), &changes).expect("valid once reordered");
     let proposed = play(&history, proposed);
     assert_eq!(starts(&proposed), [vec![0], vec![400]]);
     let comparison = compare(&history, &current, Some(&proposed), 8_000);
@@ -203,7 +206,7 @@ fn rejects_proposed_quota_above_capacity() {
         quotas: vec![quota_entry("nlp", 9)],
         ..ProposedChanges::default()
     };
-    let rejection = propose(initial_state(1), &changes).expect_err("more than there is");
+    let rejection = propose(initial_state(1), &changes).expect_err("quota exceeds capacity");
     assert!(
         rejection
             .message
@@ -215,7 +218,7 @@ fn rejects_proposed_quota_above_capacity() {
 fn replay_preserves_outcomes_and_dependencies() {
     let dependent = |id, before: u64| {
         let mut run = past_run(id, "nlp", 1, 5, 10);
-        run.spec.after = vec![format!("run-{before}").parse().expect("a dependency")];
+        run.spec.after = vec![format!("run-{before}").parse().expect("valid run id")];
         run
     };
     let mut failed = past_run(1, "nlp", 1, 0, 30);
@@ -257,7 +260,7 @@ fn replay_preserves_outcomes_and_dependencies() {
             Some((RunOutcome::Succeeded, 15)),
         ]
     );
-    assert_eq!(starts(&replayed)[4], [40], "once what it follows has ended");
+    assert_eq!(starts(&replayed)[4], [40], "should wait for its dependency");
 }
 
 #[test]
@@ -293,7 +296,7 @@ fn array_respects_its_concurrency_limit() {
         arrays: vec![Array {
             id: ArrayId(1),
             tenant: tenant("nlp"),
-            user: UserName::new("ana").expect("a good name"),
+            user: UserName::new("ana").expect("valid name"),
             size: 4,
             most_alive: Some(2),
             home: None,
@@ -310,10 +313,10 @@ fn estimates_are_scored_once_similar_runs_have_ended() {
         .map(|nth| past_run(nth + 1, "nlp", 8, nth * 50, 100))
         .collect();
     let replayed = replay(&history(runs, 10_000), initial_state(1), true, &mut |_| {});
-    let calibration = replayed.calibration.expect("it was asked for");
+    let calibration = replayed.calibration.expect("calibration was requested");
     let (scored, within) = calibration.scored();
     assert!(scored > 10, "{calibration:?}");
-    assert_eq!(scored, within, "all last as long: {calibration:?}");
+    assert_eq!(scored, within, "all durations are equal: {calibration:?}");
 }
 
 proptest! {

@@ -8,8 +8,8 @@ const PODS: &str = include_str!("../../fixtures/openb-cut/pods.csv");
 const ORDER: &str = include_str!("../../fixtures/openb-cut/order.txt");
 
 fn replay(nodes: &str, pods: &str) -> Replay {
-    let nodes = read_nodes(nodes.as_bytes()).expect("good nodes");
-    let pods = read_pods(pods.as_bytes(), &nodes).expect("good pods");
+    let nodes = read_nodes(nodes.as_bytes()).expect("valid nodes");
+    let pods = read_pods(pods.as_bytes(), &nodes).expect("valid pods");
     Replay::new(nodes, pods)
 }
 
@@ -24,7 +24,7 @@ fn the_cut_of_openb_is_filled_as_before() {
     let mut curve = String::new();
     let mut next_load = 80.0;
     for pod in ORDER.lines() {
-        replay.decide(pod).expect("a listed pod");
+        replay.decide(pod).expect("pod should be listed");
         let stats = replay.stats();
         if stats.arrived_percent() >= next_load {
             writeln!(
@@ -34,7 +34,7 @@ fn the_cut_of_openb_is_filled_as_before() {
                 stats.rejected,
                 stats.arrivals
             )
-            .expect("written");
+            .expect("writing to a String cannot fail");
             next_load += 10.0;
         }
     }
@@ -47,7 +47,7 @@ fn placement_is_deterministic() {
         let mut written = Vec::new();
         replay(NODES, PODS)
             .replay(ORDER.as_bytes(), &mut written)
-            .expect("a good order");
+            .expect("valid order");
         written
     };
     assert_eq!(decisions(), decisions());
@@ -70,8 +70,8 @@ fn replies_to_each_arrival_and_rejects_with_comma() {
             "0,whole\n1,part\n\n2,bare\n3,bound\n4,whole\n".as_bytes(),
             &mut output,
         )
-        .expect("good arrivals");
-    let output = String::from_utf8(output).expect("text");
+        .expect("valid arrivals");
+    let output = String::from_utf8(output).expect("valid UTF-8");
     let lines: Vec<&str> = output.lines().collect();
     assert_eq!(lines[0], "Node_A,0:1000|1:1000");
     assert_eq!(lines[1], "b,0:460");
@@ -90,7 +90,7 @@ fn replies_before_reading_next_arrival() {
     struct Arrivals(Rc<RefCell<usize>>, usize);
     impl Read for Arrivals {
         fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-            assert_eq!(*self.0.borrow(), self.1, "everything read is answered");
+            assert_eq!(*self.0.borrow(), self.1, "read ahead of the reply");
             if self.1 == 3 {
                 return Ok(0);
             }
@@ -116,7 +116,7 @@ fn replies_before_reading_next_arrival() {
             BufReader::new(Arrivals(responses.clone(), 0)),
             ResponseCounter(responses.clone()),
         )
-        .expect("good arrivals");
+        .expect("valid arrivals");
     assert_eq!(*responses.borrow(), 3);
 }
 
@@ -129,7 +129,7 @@ fn reports_each_kind_of_invalid_trace() {
             "sn,cpu_milli,memory_mib,gpu\n",
             "nodes has no column \"model\"",
         ),
-        (header, "nodes names nothing"),
+        (header, "nodes has no rows"),
         (
             &format!("{header}a,-1,1,1,T4\n"),
             "line 2 of nodes: cpu_milli is \"-1\", and must be a whole number from 0 to 1000000000",
@@ -144,21 +144,21 @@ fn reports_each_kind_of_invalid_trace() {
         ),
         (
             &format!("{header}a,1,1,1,T4\na,1,1,1,T4\n"),
-            "line 3 of nodes: \"a\" was named before",
+            "line 3 of nodes: duplicate name \"a\"",
         ),
         (
             &format!("{header},1,1,1,T4\n"),
-            "line 2 of nodes: sn is \"\", and must be a name without commas, quotes and line ends",
+            "line 2 of nodes: sn is \"\", and must be a name without commas, quotes or line breaks",
         ),
     ];
     for (nodes, expected) in table {
-        let error = read_nodes(nodes.as_bytes()).err().expect("a fault");
+        let error = read_nodes(nodes.as_bytes()).err().expect("invalid nodes");
         assert_eq!(error.to_string(), expected);
     }
     let header = "name,cpu_milli,memory_mib,num_gpu,gpu_milli\n";
     let table = [
         ("name,num_gpu\n", "pods has no column \"cpu_milli\""),
-        (header, "pods names nothing"),
+        (header, "pods has no rows"),
         (
             &format!("{header}p,1,1,1,1001\n"),
             "line 2 of pods: gpu_milli is \"1001\", and must be a whole number from 0 to 1000",
@@ -173,11 +173,11 @@ fn reports_each_kind_of_invalid_trace() {
         ),
         (
             &format!("{header}p,1,1,1,1\np,1,1,1,1\n"),
-            "line 3 of pods: \"p\" was named before",
+            "line 3 of pods: duplicate name \"p\"",
         ),
     ];
     for (listed, expected) in table {
-        let error = pods(TWO_NODES, listed).err().expect("a fault");
+        let error = pods(TWO_NODES, listed).err().expect("invalid pods");
         assert_eq!(error.to_string(), expected);
     }
     let ragged = pods(TWO_NODES, &format!("{header}p,1\n")).err();
@@ -193,12 +193,12 @@ fn reports_malformed_or_unknown_arrival() {
     let mut error = |arrivals: &str| {
         replay
             .serve(arrivals.as_bytes(), Vec::new())
-            .expect_err("a fault")
+            .expect_err("invalid arrival")
             .to_string()
     };
     assert_eq!(
         error("0,nobody\n"),
-        "no pod \"nobody\" is in the list of pods"
+        "pod \"nobody\" not found in the pod list"
     );
     assert_eq!(
         error("\nwhole\n"),

@@ -43,7 +43,7 @@ pub enum TraceError {
         allowed: String,
     },
     /// Two rows of one name.
-    #[error("line {line} of {file}: {name:?} was named before")]
+    #[error("line {line} of {file}: duplicate name {name:?}")]
     DuplicateName {
         /// Which file.
         file: &'static str,
@@ -53,13 +53,13 @@ pub enum TraceError {
         name: String,
     },
     /// A file without rows.
-    #[error("{file} names nothing")]
+    #[error("{file} has no rows")]
     Empty {
         /// Which file.
         file: &'static str,
     },
     /// An arrival of a pod that is not listed.
-    #[error("no pod {name:?} is in the list of pods")]
+    #[error("pod {name:?} not found in the pod list")]
     UnknownPod {
         /// The name.
         name: String,
@@ -102,7 +102,7 @@ impl TraceError {
         match self {
             Self::Column { present, .. } => Some(format!("its columns are {}", present.join(", "))),
             Self::UnknownPod { .. } => {
-                Some("give the list that the order was made from with --pods".to_owned())
+                Some("pass the pod list that the order was generated from with --pods".to_owned())
             }
             _ => None,
         }
@@ -209,7 +209,7 @@ fn describe(
     memory_mib: u64,
 ) -> NodeDescription {
     NodeDescription {
-        name: NodeName::new(&format!("node-{number}")).expect("a number makes a good name"),
+        name: NodeName::new(&format!("node-{number}")).expect("generated name is valid"),
         pool: PoolName::default_pool(),
         boot_id: "trace".to_owned(),
         devices: (0..gpus)
@@ -386,7 +386,7 @@ impl Row {
     fn name(&self, column: Column, seen: &mut BTreeSet<String>) -> Result<String, TraceError> {
         let name = self.text(column);
         if name.is_empty() || name.contains([',', '"', '\n', '\r']) {
-            return Err(self.invalid_field(column, "a name without commas, quotes and line ends"));
+            return Err(self.invalid_field(column, "a name without commas, quotes or line breaks"));
         }
         if !seen.insert(name.to_owned()) {
             return Err(TraceError::DuplicateName {

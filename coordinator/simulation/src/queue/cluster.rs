@@ -91,15 +91,15 @@ impl Cluster {
         for entry in file.nodes {
             if entry.gpus > MAX_GPUS_PER_NODE {
                 return Err(invalid(
-                    format!("a node of {} GPUs", entry.gpus),
-                    "at most 1024 GPUs in a node",
+                    format!("too many GPUs in a node: {}", entry.gpus),
+                    "at most 1024 GPUs per node",
                 ));
             }
             let prefix = entry.prefix.as_deref().unwrap_or("n");
             let entry_names: Vec<String> = match (entry.count, entry.id) {
                 (Some(count), _) if nodes.len() + count as usize > MAX_NODES => {
                     return Err(invalid(
-                        format!("{count} nodes of prefix {prefix:?}"),
+                        format!("too many nodes: {count} with prefix {prefix:?}"),
                         "at most 1000000 nodes",
                     ));
                 }
@@ -109,14 +109,17 @@ impl Cluster {
                 (None, Some(id)) => vec![id],
                 (None, None) => {
                     return Err(invalid(
-                        "a node entry without count or id".to_owned(),
+                        "node entry has neither count nor id".to_owned(),
                         "{prefix, count, gpus} or {id, gpus}",
                     ));
                 }
             };
             for node in entry_names {
                 if !names.insert(node.clone()) {
-                    return Err(invalid(format!("node {node:?} twice"), "each node once"));
+                    return Err(invalid(
+                        format!("duplicate node {node:?}"),
+                        "unique node ids",
+                    ));
                 }
                 nodes.push(ClusterNode {
                     name: node,
@@ -132,7 +135,7 @@ impl Cluster {
         for (tenant, entry) in file.tenants {
             let quota = thousandths(entry.quota).ok_or_else(|| {
                 invalid(
-                    format!("tenant {tenant:?} has the quota {}", entry.quota),
+                    format!("invalid quota for tenant {tenant:?}: {}", entry.quota),
                     "GPUs, 0 or more",
                 )
             })?;
@@ -150,7 +153,7 @@ impl Cluster {
             let us = thousandths(seconds).map(|milli| milli * 1_000);
             let (Some(gpus), Some(us)) = (gpus, us) else {
                 return Err(invalid(
-                    format!("preempt_overhead {limit:?}: {seconds}"),
+                    format!("invalid preempt_overhead {limit:?}: {seconds}"),
                     "{MAXIMUM GPUS or \"inf\": SECONDS}",
                 ));
             };

@@ -233,7 +233,7 @@ fn bootstrap(
                 description: Box::new(description),
             }),
         )?;
-        let reason = "it stands for what gangs hold and did not ask for".to_owned();
+        let reason = "placeholder capacity for gang padding".to_owned();
         try_apply(
             &mut sim,
             Command::Cordon(commands::Cordon {
@@ -308,11 +308,11 @@ fn tenant_name(tenant: usize) -> Result<TenantName, InvalidName> {
 /// The refusal of a run whose tenant has no quota.
 fn unknown_tenant<'a>(run: &TraceRun, known: impl Iterator<Item = &'a str>) -> Rejection {
     Rejection::invalid(format!(
-        "run {:?} is of tenant {:?}, which the cluster does not have",
+        "run {:?} has unknown tenant {:?}",
         run.name, run.tenant
     ))
     .allowed(known.collect::<Vec<_>>().join(", "))
-    .hint("add the tenant and its quota to the cluster's file")
+    .hint("add the tenant and its quota to the cluster file")
 }
 
 fn invalid_name(error: InvalidName) -> Rejection {
@@ -371,12 +371,12 @@ impl Replay<'_> {
             );
             admitted.map_err(|rejection| Rejection {
                 message: format!(
-                    "run {:?} asks for {} GPUs at once, and the platform refuses it: {}",
+                    "run {:?} requests {} GPUs and was rejected: {}",
                     run.name, run.gpus, rejection.message
                 ),
                 // It speaks of flags that a trace does not have.
                 allowed: None,
-                hint: Some("leave the run out of the trace, or enlarge the cluster".to_owned()),
+                hint: Some("remove the run from the trace, or enlarge the cluster".to_owned()),
                 ..rejection
             })?;
         }

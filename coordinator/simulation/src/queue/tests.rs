@@ -14,23 +14,23 @@ const LEAST_ATTAINED: PoolSettings = PoolSettings {
 };
 
 fn cluster(json: &str) -> Cluster {
-    Cluster::read(json.as_bytes(), "cluster.json").expect("a cluster")
+    Cluster::read(json.as_bytes(), "cluster.json").expect("valid cluster")
 }
 
 fn trace(csv: &str) -> Trace {
-    Trace::read(csv.as_bytes(), "jobs.csv").expect("a trace")
+    Trace::read(csv.as_bytes(), "jobs.csv").expect("valid trace")
 }
 
 fn replay(trace: &Trace, cluster: &Cluster) -> Outcome {
     let history = Trace::default();
-    simulate(trace, cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect("a replay")
+    simulate(trace, cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect("valid input")
 }
 
 fn schedule(trace: &Trace, cluster: &Cluster) -> String {
     let mut written = Vec::new();
     let outcome = replay(trace, cluster);
-    write_schedule(&mut written, trace, cluster, &outcome).expect("memory takes all");
-    String::from_utf8(written).expect("names are text")
+    write_schedule(&mut written, trace, cluster, &outcome).expect("in-memory write");
+    String::from_utf8(written).expect("valid UTF-8")
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn decisions_do_not_depend_on_future_durations() {
             run.duration_us = ran_us + 61_000_000 + left_us * factor / 2;
             changed += 1;
         }
-        assert!(changed > 0, "nothing is left to change at {at_us}");
+        assert!(changed > 0, "no unfinished runs at {at_us}");
         let after = replay(&other, &cluster);
         for (position, run) in trace.runs.iter().enumerate() {
             if run.submitted_us as u64 > at_us {
@@ -216,14 +216,14 @@ fn history_trains_shortest_predicted_order() {
         h4,-6000,x,1,60,short\nh5,-5000,x,1,60,short\nh6,-4000,x,1,60,short\n";
     let jobs = "job_id,submit,tenant,gpus,duration,name\n\
         first,0,x,1,10,other\na,1,x,1,900,long\nb,2,x,1,60,short\n";
-    let history = Trace::read_history(history.as_bytes(), "before.csv").expect("a history");
+    let history = Trace::read_history(history.as_bytes(), "before.csv").expect("valid history");
     let settings = PoolSettings {
         order: PoolOrder::ShortestPredicted,
         ..LEAST_ATTAINED
     };
     let ends = |history: &Trace| -> Vec<u64> {
         simulate(&trace(jobs), &cluster, history, settings, &mut |_| {})
-            .expect("a replay")
+            .expect("valid input")
             .runs
             .iter()
             .map(|run| run.ended_us() / 1_000_000)
@@ -270,14 +270,14 @@ fn a_wrong_trace_is_refused_with_what_is_allowed() {
         "job_id,submit,tenant,gpus,duration\nx,0,a,1,1\nx,2,a,1,1\n",
         "job_id,submit,tenant,gpus,duration\nx,0,a\n",
     ] {
-        let rejection = Trace::read(rows.as_bytes(), "jobs.csv").expect_err("a wrong trace");
+        let rejection = Trace::read(rows.as_bytes(), "jobs.csv").expect_err("invalid trace");
         writeln!(
             said,
             "{} | {}",
             rejection.message,
             rejection.allowed.unwrap_or_default()
         )
-        .expect("a string takes all");
+        .expect("in-memory write");
     }
     insta::assert_snapshot!(said);
 }
@@ -308,14 +308,14 @@ fn a_wrong_cluster_is_refused_with_what_is_allowed() {
         ),
     ] {
         let rejection =
-            Cluster::read(json.as_bytes(), "cluster.json").expect_err("a wrong cluster");
+            Cluster::read(json.as_bytes(), "cluster.json").expect_err("invalid cluster");
         writeln!(
             said,
             "{} | {}",
             rejection.message,
             rejection.allowed.unwrap_or_default()
         )
-        .expect("a string takes all");
+        .expect("in-memory write");
     }
     insta::assert_snapshot!(said);
 }
@@ -331,18 +331,18 @@ fn rejects_unschedulable_runs_before_replay() {
         let trace = trace(&format!("{HEADER}{row}\n"));
         let history = Trace::default();
         let rejection =
-            simulate(&trace, &cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect_err("no room");
+            simulate(&trace, &cluster, &history, LEAST_ATTAINED, &mut |_| {}).expect_err("bad run");
         writeln!(
             said,
             "{} | {}",
             rejection.message,
             rejection.allowed.unwrap_or_default()
         )
-        .expect("a string takes all");
+        .expect("in-memory write");
     }
     insta::assert_snapshot!(said, @r#"
-    run "1" is of tenant "y", which the cluster does not have | x
-    run "1" asks for 17 GPUs at once, and the platform refuses it: 3 nodes are asked for, and pool pool-0 has 2 that can hold a member | 
+    run "1" has unknown tenant "y" | x
+    run "1" requests 17 GPUs and was rejected: 3 nodes are asked for, and pool pool-0 has 2 that can hold a member | 
     "#);
 }
 
@@ -350,12 +350,10 @@ fn rejects_unschedulable_runs_before_replay() {
 fn reads_gzipped_trace() {
     use std::io::Write as _;
     let mut gzipped = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    gzipped
-        .write_all(JOBS.as_bytes())
-        .expect("memory takes all");
-    let gzipped = gzipped.finish().expect("memory takes all");
+    gzipped.write_all(JOBS.as_bytes()).expect("in-memory write");
+    let gzipped = gzipped.finish().expect("in-memory write");
     assert_eq!(
-        Trace::read(gzipped.as_slice(), "jobs.csv.gz").expect("a trace"),
+        Trace::read(gzipped.as_slice(), "jobs.csv.gz").expect("valid trace"),
         trace(JOBS)
     );
     assert!(Trace::read(&gzipped[..gzipped.len() / 2], "jobs.csv.gz").is_err());

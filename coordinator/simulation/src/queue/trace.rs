@@ -45,7 +45,7 @@ impl Trace {
     pub fn read(reader: impl BufRead, name: &str) -> Result<Self, Rejection> {
         let trace = read(reader, name, 0)?;
         if trace.runs.is_empty() {
-            return Err(Rejection::invalid(format!("{name} holds no runs"))
+            return Err(Rejection::invalid(format!("{name} contains no runs"))
                 .allowed("at least one row below the header")
                 .hint(HINT));
         }
@@ -130,7 +130,7 @@ fn read(mut reader: impl BufRead, name: &str, earliest_us: i64) -> Result<Trace,
                 "{name}, line {line}: job_id {:?} is also on line {first}",
                 run.name
             ))
-            .allowed("each job_id once"));
+            .allowed("unique job ids"));
         }
         runs.push(run);
     }

@@ -154,7 +154,7 @@ fn outage_and_failover_lose_nothing_and_delay_no_other_channel() {
     let seconds: Vec<u64> = attempts.map(|request| request.1).collect();
     let pauses: Vec<u64> = seconds.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert_eq!(pauses[..11], [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-    assert_eq!(simulation.messages(down).len(), 1, "every try was the same");
+    assert_eq!(simulation.messages(down).len(), 1, "retries should match");
     let failure = simulation.channel(down).queue.failure.clone().unwrap();
     assert_eq!(failure.since_us, seconds[0] * SECOND_US);
     assert!(simulation.record(down, Some(failure.error)).is_none());

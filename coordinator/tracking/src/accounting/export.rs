@@ -40,7 +40,7 @@ pub(crate) async fn store(
     for record in records {
         if record.sequence > stored + 1 {
             return Ok(Err(TrackingError::Invalid(format!(
-                "outbox record {} does not follow {stored}; the outbox has no gaps",
+                "outbox record {} does not follow {stored}; sequence numbers must be contiguous",
                 record.sequence
             ))));
         }
@@ -54,7 +54,8 @@ pub(crate) async fn store(
         tracing::warn!(
             first = missing.0,
             last = missing.1,
-            "the books lack these records: they went to another database, or were lost with one; reports say so"
+            "accounting records are missing: they were exported to another database or lost; reports will \
+             show the gap"
         );
         gaps::store(transaction, missing, first.at_us).await?;
     }

@@ -40,7 +40,7 @@ pub enum BlobError {
     #[error("{0:?} is not 64 lower-case hexadecimal digits")]
     Name(String),
     /// The bytes are not what the address says. Nothing was stored.
-    #[error("the bytes have the SHA-256 {found}, not {expected}; send them again")]
+    #[error("SHA-256 mismatch: expected {expected}, got {found}; upload the file again")]
     Mismatch {
         /// The address given.
         expected: String,
@@ -48,20 +48,21 @@ pub enum BlobError {
         found: String,
     },
     /// Longer than allowed. Nothing was stored.
-    #[error("the blob has more than the {limit_bytes} bytes allowed")]
+    #[error("the blob exceeds the limit of {limit_bytes} bytes")]
     TooLarge {
         /// What is allowed.
         limit_bytes: u64,
     },
     /// The disk is full, or only the reserve for the log is left. Nothing was stored.
     #[error(
-        "the disk of the artifact store is full; free some space and send it again (`platform cluster status` shows the free and the reserved space)"
+        "the disk of the artifact store is full; free some space and retry (`platform cluster status` shows \
+         free and reserved space)"
     )]
     DiskFull,
     /// The disk has damaged it since it was stored. It is set aside, and can be stored again.
     #[error(
-        "blob {sha256} was damaged on the disk of the platform, and its bytes cannot be had: store the file again, or \
-         restore {file} in the folder of the artifact store from a backup"
+        "blob {sha256} was damaged on disk and cannot be read: upload the file again, or restore {file} in \
+         the artifact store folder from a backup"
     )]
     Damaged {
         /// Its address.
@@ -70,10 +71,10 @@ pub enum BlobError {
         file: String,
     },
     /// There is no such blob.
-    #[error("no blob {0}")]
+    #[error("blob {0} not found")]
     NotFound(String),
     /// The sender's stream broke off. Nothing was stored.
-    #[error("the upload broke off: {0}")]
+    #[error("upload interrupted: {0}")]
     Source(String),
     /// The store could not answer.
     #[error("the artifact store is unavailable: {0}")]
@@ -313,7 +314,7 @@ impl BlobStore {
         let current = self.store.head(&location).await;
         if current.is_ok_and(|current| current.e_tag.as_deref() == etag) {
             let quarantined = quarantine_path(&location);
-            tracing::error!(%quarantined, found, "a blob is damaged on the disk, and was set aside");
+            tracing::error!(%quarantined, found, "quarantined corrupt blob");
             self.store.rename(&location, &quarantined).await?;
         }
         Err(damaged(sha256, &location))

@@ -54,7 +54,7 @@ pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), Tracking
         return Ok(());
     };
     if !database.exists() {
-        tracing::warn!(database = %database.display(), "the tracking store was removed and begins anew; what it held is gone");
+        tracing::warn!(database = %database.display(), "tracking database was deleted and its data is lost; creating an empty one");
         // The next one counts from the beginning.
         let _ = fs::remove_file(folder.join(FILE));
         return Ok(());
@@ -70,8 +70,9 @@ pub(super) async fn check(folder: &Path, database: &Path) -> Result<(), Tracking
         return Ok(());
     }
     Err(TrackingError::Unusable(format!(
-        "the last {missing} of its acknowledged transactions are missing: {database}-wal was damaged, cut or removed, \
-         or {database} was cut or is an older copy; restore the folder from a backup, or remove {file} to go on without them",
+        "the last {missing} of its acknowledged transactions are missing: {database}-wal is corrupt, \
+         truncated or deleted, or {database} is truncated or outdated; restore the folder from a backup, or \
+         remove {file} to continue without them",
         database = database.display(),
         file = folder.join(FILE).display(),
     )))

@@ -81,12 +81,12 @@ impl Database {
     pub fn postgres(url: &str) -> Result<Self, TrackingError> {
         let invalid = |reason: String| {
             TrackingError::Invalid(format!(
-                "the URL of the database is not valid: {reason}; allowed is \
-                 postgres://USER:PASSWORD@HOST:PORT/NAME, with %XX for special characters"
+                "invalid database URL: {reason}; expected postgres://USER:PASSWORD@HOST:PORT/NAME, with %XX for \
+                 special characters"
             ))
         };
         if !(url.starts_with("postgres://") || url.starts_with("postgresql://")) {
-            return Err(invalid("it does not begin with postgres://".to_owned()));
+            return Err(invalid("the scheme must be postgres://".to_owned()));
         }
         let parameters = url.split_once('?').map_or("", |(_, parameters)| parameters);
         let unknown = parameters
@@ -95,22 +95,19 @@ impl Database {
             .find(|name| !name.is_empty() && !URL_PARAMETERS.contains(name));
         if unknown.is_some() {
             return Err(invalid(format!(
-                "it has a parameter that is not known; known are {}",
+                "unknown parameter (supported: {})",
                 URL_PARAMETERS.join(", ")
             )));
         }
         // The library's own words repeat the value that is wrong.
-        let options = PgConnectOptions::from_str(url).map_err(|_| {
-            invalid(
-                "its port is no number, or a parameter has a value that is not known".to_owned(),
-            )
-        })?;
+        let options = PgConnectOptions::from_str(url)
+            .map_err(|_| invalid("invalid port or parameter value".to_owned()))?;
         // A `/` in the password ends the host, and what follows would be shown as the name.
         if options
             .get_database()
             .is_none_or(|name| name.is_empty() || name.contains('@'))
         {
-            return Err(invalid("it names no database".to_owned()));
+            return Err(invalid("missing database name".to_owned()));
         }
         let options = match options.get_application_name() {
             Some(_) => options,
@@ -137,7 +134,7 @@ impl Database {
             Backend::Sqlite(folder) => {
                 tokio::fs::create_dir_all(folder).await.map_err(|error| {
                     TrackingError::Unavailable(format!(
-                        "cannot create {}: {error}",
+                        "failed to create {}: {error}",
                         folder.display()
                     ))
                 })?;

@@ -26,6 +26,6 @@ pub(crate) async fn timeout_after<T>(
 }
 
 pub(crate) fn timeout_error(timeout: Duration) -> sqlx::Error {
-    let message = format!("no answer within {timeout:?}");
+    let message = format!("timed out after {timeout:?}");
     io::Error::new(io::ErrorKind::TimedOut, message).into()
 }

@@ -24,7 +24,7 @@ const CHECKSUM_BYTES: usize = 4;
 
 /// Why packed bytes cannot be read: they are not ours, or the disk changed them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a chunk of points is damaged: {0}")]
+#[error("metric chunk is damaged: {0}")]
 pub(crate) struct DamagedChunk(&'static str);
 
 /// Packs points, in their order, with a sum of their bytes.
@@ -66,24 +66,24 @@ pub(crate) fn pack(points: &[Point]) -> Vec<u8> {
 
 /// Appends the points of `packed` to `points`.
 pub(crate) fn unpack(packed: &[u8], points: &mut Vec<Point>) -> Result<(), DamagedChunk> {
-    let (&version, mut rest) = packed.split_first().ok_or(DamagedChunk("it is empty"))?;
+    let (&version, mut rest) = packed.split_first().ok_or(DamagedChunk("empty chunk"))?;
     match version {
         VERSION => {}
         CHECKSUM_VERSION => {
             let (expected, body) = rest
                 .split_first_chunk::<CHECKSUM_BYTES>()
-                .ok_or(DamagedChunk("it ends early"))?;
+                .ok_or(DamagedChunk("truncated checksum"))?;
             if *expected != checksum(body) {
-                return Err(DamagedChunk("its bytes are not those that were written"));
+                return Err(DamagedChunk("checksum mismatch"));
             }
             rest = body;
         }
-        _ => return Err(DamagedChunk("its version is not known")),
+        _ => return Err(DamagedChunk("unknown format version")),
     }
     let count = take_varint(&mut rest)?;
     // Each point has at least ten bytes: a count that says more is not believed, nor allocated for.
     if count > rest.len() as u64 / 10 {
-        return Err(DamagedChunk("it is shorter than its count"));
+        return Err(DamagedChunk("point count exceeds chunk size"));
     }
     let (count, start) = (count as usize, points.len());
     let mut step = 0_i64;
@@ -102,7 +102,7 @@ pub(crate) fn unpack(packed: &[u8], points: &mut Vec<Point>) -> Result<(), Damag
     }
     let (values, trailing) = rest.as_chunks::<8>();
     if values.len() != count || !trailing.is_empty() {
-        return Err(DamagedChunk("its values do not match its count"));
+        return Err(DamagedChunk("number of values does not match point count"));
     }
     for (point, bits) in points[start..].iter_mut().zip(values) {
         point.value = f64::from_bits(u64::from_le_bytes(*bits));
@@ -129,14 +129,14 @@ fn push_varint(packed: &mut Vec<u8>, mut value: u64) {
 fn take_varint(rest: &mut &[u8]) -> Result<u64, DamagedChunk> {
     let mut value = 0_u64;
     for shift in (0..64).step_by(7) {
-        let (&byte, tail) = rest.split_first().ok_or(DamagedChunk("it ends early"))?;
+        let (&byte, tail) = rest.split_first().ok_or(DamagedChunk("truncated varint"))?;
         *rest = tail;
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             return Ok(value);
         }
     }
-    Err(DamagedChunk("a number in it is too long"))
+    Err(DamagedChunk("varint too long"))
 }
 
 /// Thins a series of known length as it streams by, in memory that depends only on what is kept. The

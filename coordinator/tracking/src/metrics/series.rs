@@ -265,7 +265,7 @@ fn rechunk(
             series = series_id,
             from = reopened,
             to = first - 1,
-            "these points are damaged on the disk of the tracking store: new ones go behind them"
+            "stored metric points are corrupt; appending new points after them"
         );
     }
     points.extend_from_slice(&series.points);

@@ -243,7 +243,7 @@ impl Appender<'_, '_> {
         }
         if dropped > 0 && error.is_none() {
             error = Some(format!(
-                "{dropped} points are of metrics past the {MAX_KEYS_PER_RUN} names a run may have, and were not stored"
+                "dropped {dropped} points: a run can have at most {MAX_KEYS_PER_RUN} metric names"
             ));
         }
         Ok(error)

@@ -170,8 +170,8 @@ impl WritableRun {
             match stored.get(&name).or(new.get(&name)) {
                 Some(existing) if *existing != value => {
                     return Ok(Err(TrackingError::Invalid(format!(
-                        "parameter {name:?} is {existing:?} already, and parameters do not change; log {value:?} under \
-                         another name, or as a tag"
+                        "parameter {name:?} is already set to {existing:?} and cannot be changed; log {value:?} \
+                         under another name, or as a tag"
                     ))));
                 }
                 Some(_) => {}
@@ -244,7 +244,8 @@ impl WritableRun {
             let (stored_count,): (i64,) = query.bind(self.id).fetch_one().await?;
             if stored_count as usize + new > MAX_KEYS_PER_RUN {
                 return Ok(Err(TrackingError::Invalid(format!(
-                    "the run has {stored_count} metrics, and this would add {new}; allowed are {MAX_KEYS_PER_RUN}"
+                    "too many metrics: the run has {stored_count} and this call adds {new}, but the limit is \
+                     {MAX_KEYS_PER_RUN}"
                 ))));
             }
         }
@@ -283,7 +284,7 @@ impl Tracking {
     /// What the database says.
     pub async fn create_run(&self, run: NewRun) -> Result<(), TrackingError> {
         if !is_tracked_run(&run.run) {
-            let reason = format!("run {:?} is not the id of a run", run.run);
+            let reason = format!("invalid run id {:?}", run.run);
             return Err(TrackingError::Invalid(reason));
         }
         self.change(run.run.clone(), move |transaction| {
@@ -291,7 +292,7 @@ impl Tracking {
                 let query = transaction.query("SELECT id, status FROM tracked_run WHERE run = $1");
                 let existing: Option<(i64, String)> = query.bind(&run.run).fetch_optional().await?;
                 if existing.is_some_and(|(_, status)| status != "unknown") {
-                    let reason = format!("run {} has begun already", run.run);
+                    let reason = format!("run {} has already started", run.run);
                     return Ok(Err(TrackingError::Exists(reason)));
                 }
                 // A run of the platform is known by what its node has measured.

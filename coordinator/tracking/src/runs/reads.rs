@@ -239,7 +239,7 @@ impl Tracking {
             let mut chunk = Vec::new();
             unpack(&packed, &mut chunk).map_err(|error| {
                 let message =
-                    format!("metric {key:?} of {run} cannot be read at point {first}: {error}");
+                    format!("failed to read metric {key:?} of {run} at point {first}: {error}");
                 TrackingError::Damaged(message)
             })?;
             let numbered = (first as u64..).zip(chunk);
@@ -318,9 +318,9 @@ impl StoredSeries<'_> {
         } = *self;
         let damaged = |index: u64, reason: &str| {
             TrackingError::Damaged(format!(
-                "metric {key:?} of {run} cannot be read whole: at point {index} of {count} its database is damaged on the \
-                 disk ({reason}); its newest value and other metrics can be read. Restore the database from a backup to \
-                 have all of it"
+                "failed to read metric {key:?} of {run}: the database is damaged at point {index} of {count} \
+                 ({reason}). Its latest value and other metrics are still readable. Restore the database from a \
+                 backup to recover the full series"
             ))
         };
         let mut chunks = snapshot
@@ -332,7 +332,7 @@ impl StoredSeries<'_> {
         let (mut points, mut read) = (Vec::new(), 0);
         while let Some((first, packed)) = chunks.try_next().await? {
             if first as u64 != read {
-                return Err(damaged(read, "some are missing"));
+                return Err(damaged(read, "points are missing"));
             }
             points.clear();
             unpack(&packed, &mut points).map_err(|error| damaged(read, &error.to_string()))?;
@@ -340,7 +340,7 @@ impl StoredSeries<'_> {
             read += points.len() as u64;
         }
         if read != count {
-            return Err(damaged(read, "some are missing"));
+            return Err(damaged(read, "points are missing"));
         }
         Ok(())
     }

@@ -229,16 +229,14 @@ impl Filter {
                 ));
             }
             let parsed = parser.comparison(grammar);
-            predicates.push(
-                parsed.map_err(|reason| format!("filter {text:?} cannot be read: {reason}"))?,
-            );
+            predicates.push(parsed.map_err(|reason| format!("invalid filter {text:?}: {reason}"))?);
             if parser.is_at_end() {
                 return Ok(Self(predicates));
             }
             if !parser.eat_keyword("and") {
                 return Err(format!(
-                    "filter {text:?} cannot be read: {:?} stands where `and` is expected; comparisons are joined by `and` \
-                     alone, without parentheses",
+                    "invalid filter {text:?}: expected `and`, found {:?}; comparisons can only be joined by \
+                     `and`, without parentheses",
                     parser.rest()
                 ));
             }
@@ -306,7 +304,7 @@ impl Order {
             })
         } else {
             Err(format!(
-                "cannot sort by {text:?}: after the field, allowed are asc and desc"
+                "cannot sort by {text:?}: expected `asc` or `desc` after the field"
             ))
         }
     }
@@ -422,7 +420,7 @@ impl<'a> Parser<'a> {
                 return Ok(Some(text));
             }
         }
-        Err(format!("{} is not closed", self.rest()))
+        Err(format!("missing closing quote in {}", self.rest()))
     }
 
     fn field(&mut self, grammar: &Grammar) -> Result<(Field, FieldType), String> {
@@ -431,7 +429,10 @@ impl<'a> Parser<'a> {
         let (group, key) = match word.split_once('.') {
             Some((group, "")) => {
                 let quoted = self.quoted("\"`")?;
-                (group, quoted.ok_or(format!("{word} needs a name"))?)
+                (
+                    group,
+                    quoted.ok_or(format!("expected a name after `{word}`"))?,
+                )
             }
             Some((group, key)) => (group, key.to_owned()),
             None => ("attributes", word.to_owned()),
@@ -475,7 +476,7 @@ impl<'a> Parser<'a> {
             allowed.push("tags.NAME");
             allowed.extend(grammar.attributes.iter().map(|(alias, ..)| *alias));
             format!(
-                "{excerpt:?} is not a field; allowed are {}",
+                "{excerpt:?} is not a field; expected one of {}",
                 allowed.join(", ")
             )
         })
@@ -487,7 +488,7 @@ impl<'a> Parser<'a> {
         let predicate = if self.eat_keyword("is") {
             let is_present = self.eat_keyword("not");
             if !self.eat_keyword("null") {
-                return Err("after `is`, allowed are null and not null".to_owned());
+                return Err("expected `null` or `not null` after `is`".to_owned());
             }
             if !is_named && grammar.is_strict {
                 return Err("only parameters and tags can be null".to_owned());
@@ -501,7 +502,7 @@ impl<'a> Parser<'a> {
             self.list(kind, true, grammar)?
         } else if self.eat_keyword("not") {
             if !self.eat_keyword("in") {
-                return Err("after `not`, allowed is in".to_owned());
+                return Err("expected `in` after `not`".to_owned());
             }
             self.list(kind, false, grammar)?
         } else {
@@ -509,7 +510,7 @@ impl<'a> Parser<'a> {
             let operator = all.iter().find(|(symbol, _)| self.rest.starts_with(symbol));
             let Some((symbol, operator)) = operator else {
                 return Err(format!(
-                    "{:?} stands where a comparison is expected; allowed are =, !=, <, <=, >, >=, like, ilike, in and is null",
+                    "expected a comparison operator (=, !=, <, <=, >, >=, like, ilike, in or is null), found {:?}",
                     self.rest()
                 ));
             };
@@ -521,21 +522,18 @@ impl<'a> Parser<'a> {
 
     fn text(&mut self) -> Result<String, String> {
         let text = self.quoted("'\"")?;
-        text.ok_or_else(|| {
-            format!(
-                "{:?} stands where a text in quotes is expected",
-                self.rest()
-            )
-        })
+        text.ok_or_else(|| format!("expected a quoted string, found {:?}", self.rest()))
     }
 
     fn pattern(&mut self, kind: FieldType, ignore_case: bool) -> Result<Predicate, String> {
         if kind == FieldType::Number {
-            return Err("a number is not like a text".to_owned());
+            return Err("numeric fields do not support `like` or `ilike`".to_owned());
         }
         let pattern = self.text()?;
         if pattern.len() > MAX_PATTERN_BYTES {
-            return Err(format!("a pattern has at most {MAX_PATTERN_BYTES} bytes"));
+            return Err(format!(
+                "the pattern exceeds the limit of {MAX_PATTERN_BYTES} bytes"
+            ));
         }
         Ok(Predicate::Like {
             pattern,
@@ -550,11 +548,11 @@ impl<'a> Parser<'a> {
         grammar: &Grammar,
     ) -> Result<Predicate, String> {
         if kind == FieldType::Number || kind != FieldType::Id && grammar.is_strict {
-            return Err("this field cannot be one of a list".to_owned());
+            return Err("this field does not support `in`".to_owned());
         }
         let mut values = Vec::new();
         if !self.eat("(") {
-            return Err("a list begins with (".to_owned());
+            return Err("expected `(` after `in`".to_owned());
         }
         loop {
             values.push(self.text()?);
@@ -562,9 +560,7 @@ impl<'a> Parser<'a> {
                 return Ok(Predicate::In { values, is_in });
             }
             if !self.eat(",") {
-                return Err(
-                    "the texts of a list have commas between them, and end with )".to_owned(),
-                );
+                return Err("expected `,` or `)` after a list item".to_owned());
             }
         }
     }
@@ -578,11 +574,11 @@ impl<'a> Parser<'a> {
         if let Some(text) = self.quoted("'\"")? {
             if kind == FieldType::Number {
                 return Err(format!(
-                    "{text:?} is compared with a number; write it without quotes"
+                    "cannot compare a numeric field with the string {text:?}; write it without quotes"
                 ));
             }
             if !matches!(operator, Operator::Equal | Operator::NotEqual) {
-                return Err("texts are compared by =, !=, like and ilike".to_owned());
+                return Err("strings only support =, !=, like and ilike".to_owned());
             }
             let text = match kind {
                 FieldType::Keyword => text.to_ascii_uppercase(),
@@ -597,9 +593,13 @@ impl<'a> Parser<'a> {
             Ok(number) if kind == FieldType::Text && !grammar.is_strict => Ok(
                 Predicate::NumericText(operator, NumericText::new(word, number)),
             ),
-            Ok(_) => Err(format!("{word} is compared with a text; write '{word}'")),
+            Ok(_) => Err(format!(
+                "cannot compare a string field with the number {word}; write '{word}'"
+            )),
             Err(_) if kind == FieldType::Number => Err(format!("{word:?} is not a number")),
-            Err(_) => Err(format!("{word:?} is not in quotes; write '{word}'")),
+            Err(_) => Err(format!(
+                "the string {word:?} must be quoted; write '{word}'"
+            )),
         }
     }
 }
@@ -693,18 +693,18 @@ mod tests {
     #[test]
     fn parse_errors_describe_expected_syntax() {
         for (text, expected) in [
-            ("acc >", "is not a field; allowed are metrics.NAME"),
+            ("acc >", "is not a field; expected one of metrics.NAME"),
             ("metrics.acc > 'x'", "without quotes"),
             ("params.n = 2", "write '2'"),
-            ("params.n > '2'", "texts are compared by"),
+            ("params.n > '2'", "strings only support"),
             ("params.n = two", "write 'two'"),
-            ("metrics.acc LIKE '1'", "not like a text"),
+            ("metrics.acc LIKE '1'", "do not support `like`"),
             ("metrics.acc > 0 OR metrics.acc < 1", "joined by `and`"),
             ("(params.n = '2')", "is not a field"),
-            ("params.n IN ('1', '2')", "cannot be one of a list"),
+            ("params.n IN ('1', '2')", "does not support `in`"),
             ("metrics.acc IS NULL", "only parameters and tags"),
-            ("params.n = 'x", "is not closed"),
-            ("metrics. > 1", "needs a name"),
+            ("params.n = 'x", "missing closing quote"),
+            ("metrics. > 1", "expected a name"),
         ] {
             let error = Filter::parse(text, &GRAMMAR).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");

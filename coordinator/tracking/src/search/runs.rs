@@ -327,7 +327,7 @@ impl Cursor {
             .await?;
         let (started_us, id) = cursor.ok_or_else(|| {
             TrackingError::Invalid(format!(
-                "before {:?} is not a tracked run",
+                "invalid `before` value: {:?} is not a tracked run",
                 run.chars().take(80).collect::<String>()
             ))
         })?;

@@ -162,13 +162,13 @@ impl Tracking {
     {
         if !is_tracked_run(run) {
             return Err(TrackingError::Invalid(format!(
-                "run {:?} is not the id of a run, as in run-17",
+                "invalid run id {:?}; expected an id such as run-17",
                 run.chars().take(80).collect::<String>()
             )));
         }
         if !platform_spec::is_name(writer) {
             return Err(TrackingError::Invalid(format!(
-                "writer {:?} is not valid: allowed are 1 to 63 lower-case letters, digits, '-', '_' or '.'",
+                "invalid writer name {:?}: expected 1 to 63 lower-case letters, digits, '-', '_' or '.'",
                 writer.chars().take(80).collect::<String>()
             )));
         }
@@ -306,5 +306,5 @@ impl Tracking {
 }
 
 pub(crate) fn closed() -> TrackingError {
-    TrackingError::Unavailable("it is closed".to_owned())
+    TrackingError::Unavailable("the store is closed".to_owned())
 }

@@ -118,7 +118,7 @@ macro_rules! on_each_database {
         mod on_sqlite {
             $(#[tokio::test]
             async fn $test() {
-                if let Some(place) = crate::backends::Place::sqlite() {
+                if let Some(place) = crate::backends::TestDatabase::sqlite() {
                     super::$test(place).await;
                 }
             })+
@@ -126,7 +126,7 @@ macro_rules! on_each_database {
         mod on_postgres {
             $(#[tokio::test]
             async fn $test() {
-                if let Some(place) = crate::backends::Place::postgres() {
+                if let Some(place) = crate::backends::TestDatabase::postgres() {
                     super::$test(place).await;
                 }
             })+

@@ -8,8 +8,8 @@ use coordinator_tracking::{Tracking, TrackingError, check_dump};
 use futures::TryStreamExt as _;
 
 on_each_database!(
-    a_dump_survives_a_round_trip,
-    a_restore_is_atomic_and_matches_the_snapshot
+    dump_and_restore_round_trip,
+    restore_is_atomic_and_matches_snapshot
 );
 
 async fn dump(tracking: &Tracking) -> String {

@@ -8,10 +8,10 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 on_each_database! {
-    a_call_is_stored_whole_or_not_at_all_and_once,
-    a_run_that_its_node_has_measured_begins_once,
-    models_are_numbered_on_and_take_their_documents_along,
-    documents_change_as_a_whole,
+    log_batch_is_atomic_and_idempotent,
+    run_with_existing_node_metrics_is_created_once,
+    model_rename_and_delete_cascade_to_documents,
+    document_updates_are_atomic,
 }
 
 fn new(run: &str) -> NewRun {
@@ -63,7 +63,7 @@ async fn log_batch_is_atomic_and_idempotent(db: TestDatabase) {
     let other = batch(&[point(10, 100, 0.0)], "0.2");
     let rejected = tracking.log_batch("run-1", other).await;
     assert!(
-        matches!(&rejected, Err(TrackingError::Invalid(reason)) if reason.contains("is \"0.1\" already")),
+        matches!(&rejected, Err(TrackingError::Invalid(reason)) if reason.contains("is already set to \"0.1\"")),
         "{rejected:?}"
     );
     let run = tracking.run("run-1").await.unwrap().unwrap();

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use coordinator_tracking::{AttemptFence, Tracking};
 
 on_each_database!(
-    what_was_recorded_before_the_end_is_taken_and_nothing_after_it,
-    an_earlier_attempt_writes_nothing_over_what_the_next_has_said,
+    accepts_only_records_written_before_attempt_ended,
+    superseded_attempt_does_not_overwrite_newer_attempt,
 );
 
 /// As [`points_line`] has them: the time of the point with this number.
@@ -41,7 +41,10 @@ async fn accepts_only_records_written_before_attempt_ended(db: TestDatabase) {
     let late = points_line(3, "loss", 3, 3).replace("[\"loss\"]", "[\"loss\",\"\"]");
     let (watermark, results) = append_fenced(&tracking, &late, fence).await;
     assert!(results.contains("empty name"), "{results}");
-    assert_eq!(watermark, 3, "it is not sent for ever");
+    assert_eq!(
+        watermark, 3,
+        "a rejected record should advance the watermark"
+    );
     assert!(results.contains("had lost its node"), "{results}");
     // Nothing in it says when it was written, but what stands before it was late.
     let (_, results) = append_fenced(&tracking, &tag(4, "after"), fence).await;

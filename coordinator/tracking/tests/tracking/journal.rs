@@ -8,26 +8,26 @@ use platform_spec::tracking::Progress;
 use std::sync::Arc;
 
 on_each_database!(
-    a_run_is_told_by_its_records,
-    lines_sent_again_are_skipped_and_a_half_new_call_takes_its_new_half,
-    records_that_a_sender_lost_are_answered_as_such_and_leave_no_gap,
-    a_gap_is_refused_whole_and_names_the_watermark,
-    two_writers_count_each_for_itself,
-    a_bad_record_is_answered_taken_and_answered_again,
-    garbage_refuses_the_call_names_the_line_and_stores_nothing,
-    wrong_names_and_too_many_bytes_are_refused_at_the_door,
-    a_torn_last_line_waits_for_its_other_half,
-    versions_count_up_within_a_name_and_a_record_sent_again_keeps_its_own,
-    a_version_keeps_its_given_number_although_a_higher_one_was_stored_first,
-    a_run_that_no_sdk_opened_is_unknown_but_there,
-    opened_again_it_runs_and_one_good_end_does_not_hide_a_bad_one,
-    not_a_number_and_a_clock_that_jumps_back_are_kept_as_they_are,
-    a_nul_in_a_text_holds_up_nothing,
-    metrics_past_the_limit_are_left_out_and_known_ones_go_on,
-    runs_come_newest_first_in_pages,
-    many_calls_at_once_share_commits_and_lose_nothing,
-    a_closed_store_opens_again_with_everything_in_it_and_a_dropped_one_refuses,
-    the_first_to_register_a_model_owns_its_name_and_another_tenant_is_told_whose_it_is,
+    journal_records_populate_run,
+    resent_lines_are_skipped_and_new_lines_stored,
+    lost_records_are_reported_and_leave_no_gap,
+    gap_rejects_entire_call_and_reports_watermark,
+    writers_have_independent_sequences,
+    invalid_record_is_consumed_and_its_error_replayed,
+    malformed_line_rejects_entire_call_with_line_number,
+    rejects_invalid_names_and_oversized_calls,
+    partial_last_line_is_ignored_until_complete,
+    versions_increment_per_model_and_are_stable_on_resend,
+    allocated_versions_can_be_stored_out_of_order,
+    run_without_open_record_has_unknown_status,
+    failed_status_persists_until_run_is_reopened,
+    preserves_nan_and_non_monotonic_timestamps,
+    accepts_strings_containing_nul,
+    metric_limit_drops_only_new_metrics,
+    runs_are_paginated_newest_first,
+    concurrent_appends_lose_no_records,
+    closed_store_rejects_writes_and_reopens_intact,
+    model_name_belongs_to_first_registering_tenant,
 );
 
 const OPEN: &str = r#"{"s":1,"k":"open","name":"digits","tags":{"team":"nlp"},"parent":null,"started_us":5,"context":{"script":"train.py"}}"#;
@@ -356,7 +356,7 @@ async fn metric_limit_drops_only_new_metrics(db: TestDatabase) {
     let line = "{\"s\":2,\"k\":\"points\",\"keys\":[\"k0\",\"new-1\",\"new-2\",\"k1\"],\"points\":[[0,1,0,1],[1,1,0,1],[2,1,0,1],[3,1,0,1]]}\n";
     let (watermark, results) = append(&tracking, "w-1", line).await.unwrap();
     assert_eq!(watermark, 2);
-    assert!(results[0].contains("10000 names"), "{results:?}");
+    assert!(results[0].contains("10000 metric names"), "{results:?}");
     for (key, count) in [("k0", 2), ("new-1", 1), ("new-2", 0), ("k1", 2)] {
         assert_eq!(steps(&tracking, key).await.len(), count, "{key}");
     }

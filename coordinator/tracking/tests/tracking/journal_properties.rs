@@ -76,7 +76,9 @@ async fn stored_once_and_in_order(
                 ..
             }) = result
             else {
-                return Err(TestCaseError::fail(format!("not a gap: {result:?}")));
+                return Err(TestCaseError::fail(format!(
+                    "expected a gap error, got {result:?}"
+                )));
             };
             prop_assert_eq!(reported, watermark);
         } else {

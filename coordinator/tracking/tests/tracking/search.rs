@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 
 on_each_database! {
     parameters_are_compared_as_exact_numbers,
-    a_scan_visits_runs_with_the_requested_fields,
-    runs_are_found_by_what_they_have_recorded,
-    pages_stay_what_they_are_while_runs_come,
-    a_page_has_what_the_caller_may_see,
-    rare_values_are_found_like_common_ones,
-    a_page_has_texts_and_numbers_as_they_were_recorded,
+    scan_visits_runs_with_requested_fields,
+    filters_and_sorts_runs_by_recorded_fields,
+    pagination_is_stable_while_runs_are_added,
+    page_contains_only_visible_runs,
+    finds_both_rare_and_common_values,
+    results_preserve_strings_and_numbers_exactly,
 }
 
 async fn run(tracking: &Tracking, number: u64, loss: f64, lr: &str, team: &str) {

@@ -4,9 +4,9 @@ use crate::backends::{TestDatabase, on_each_database};
 use crate::{append, points_line};
 
 on_each_database!(
-    a_million_points_are_read_thinned_in_memory_that_does_not_grow_with_them,
-    a_point_at_a_time_does_not_leave_a_row_a_point,
-    short_chunks_are_merged_when_they_fill_a_small_one,
+    downsamples_million_points_in_bounded_memory,
+    single_point_appends_are_compacted_into_few_rows,
+    short_chunks_are_merged_at_size_threshold,
 );
 
 /// Peak resident memory of this process, from the kernel.

@@ -231,7 +231,11 @@ fn old_table_stays_active_until_its_last_request_ends() {
     routing.end(&newer.ticket, completed(200), 0);
     assert_eq!(routing.oldest_active_table(), Some(9));
     let counts = routing.take_counts();
-    assert_eq!(counts.len(), 2, "what has left is told of to the end");
+    assert_eq!(
+        counts.len(),
+        2,
+        "a removed version should report its final counts"
+    );
     assert!(routing.take_counts().is_empty());
     assert_eq!(routing.upstreams(), ["b"]);
 }
@@ -264,7 +268,10 @@ fn probes_only_canary_and_baseline_versions() {
         .map(|selection| selection.upstream.as_str())
         .collect();
     assert_eq!(probed, ["a", "b"]);
-    assert!(routing.start_probes(50_000).is_empty(), "one at a time");
+    assert!(
+        routing.start_probes(50_000).is_empty(),
+        "only one probe per version should be in flight"
+    );
     for probe in &probes {
         routing.end(&probe.ticket, completed(200), 60_000);
     }

@@ -22,12 +22,12 @@ impl<T: JsonSchema> JsonSchema for ReportWithGaps<T> {
     }
 
     fn schema_id() -> Cow<'static, str> {
-        format!("FromBooks<{}>", T::schema_id()).into()
+        format!("ReportWithGaps<{}>", T::schema_id()).into()
     }
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let mut missing = generator.subschema_for::<MissingRecords>();
-        let description = "Records of the period that the database lacks. Absent: none.";
+        let description = "Records of the period that are missing from the database, if any.";
         missing.insert("description".to_owned(), description.into());
         let mut schema = T::json_schema(generator);
         schema.ensure_object()["properties"]["missing"] = missing.to_value();

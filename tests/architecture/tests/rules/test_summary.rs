@@ -42,21 +42,22 @@ const NO_GPU: &str = "skipped: gpu (no NVIDIA device)\n== GPU tests: skipped, 0 
 
 /// The summary, and whether it reports success.
 fn summary(logs: &[&str], allowed_skips: Option<&str>) -> (String, bool) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("failed to create a folder");
     for (number, log) in logs.iter().enumerate() {
-        fs::write(folder.path().join(format!("{number}.log")), log).expect("a log");
+        fs::write(folder.path().join(format!("{number}.log")), log)
+            .expect("failed to write the log");
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/test_summary.py");
     let mut command = Command::new("python3");
     command.arg(script).arg(folder.path());
     if let Some(patterns) = allowed_skips {
         let list = folder.path().join("allowed.txt");
-        fs::write(&list, patterns).expect("a list");
+        fs::write(&list, patterns).expect("failed to write the skip list");
         command.arg("--allowed-skips").arg(list);
     }
-    let output = command.output().expect("Python");
+    let output = command.output().expect("failed to run python3");
     assert!(output.stderr.is_empty(), "{output:?}");
-    let printed = String::from_utf8(output.stdout).expect("text");
+    let printed = String::from_utf8(output.stdout).expect("output should be UTF-8");
     (printed, output.status.success())
 }
 

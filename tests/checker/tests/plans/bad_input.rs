@@ -67,7 +67,10 @@ fn run_queued_for_renamed_gpu_model_reports_mismatch() {
     // A driver that names the same devices otherwise, as one did between two releases.
     world.join(describe("node-1", "default", "2xA100SXM-80G"));
     world.end(running, 0, EndKind::Exited { code: 0 });
-    assert!(checked_plan(&world).is_empty(), "it asked for another");
+    assert!(
+        checked_plan(&world).is_empty(),
+        "the run requested the old model name"
+    );
     let explained = explain::explain(&world.state, world.run(queued));
     assert_eq!(explained.reasons, ["1 of 1 nodes: model mismatch"]);
     let rejected = world.reject(submit(of_model("A100-80G")));
@@ -112,7 +115,7 @@ fn lowering_quota_preempts_nothing_until_owner_reclaims() {
     world.submit_for("nlp", gpus(1));
     assert!(
         checked_plan(&world).is_empty(),
-        "and gives it nothing above its limit"
+        "no run should be placed above the new limit"
     );
     world.quota("vision", 2, None, None);
     world.submit_for("vision", gpus(2));

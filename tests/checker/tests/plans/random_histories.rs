@@ -341,12 +341,20 @@ impl History {
             placements: plan.placements,
         }));
         let rejected = |event: &&Event| !matches!(event, Event::RunPlaced { .. });
-        assert_eq!(events.iter().find(rejected), None, "of a fresh plan");
+        assert_eq!(
+            events.iter().find(rejected),
+            None,
+            "a placement was rejected"
+        );
         let events = self.apply(Command::Preempt(commands::Preempt {
             preemptions: plan.preemptions,
         }));
         let rejected = |event: &&Event| !matches!(event, Event::RunStopping { .. });
-        assert_eq!(events.iter().find(rejected), None, "of a fresh plan");
+        assert_eq!(
+            events.iter().find(rejected),
+            None,
+            "a preemption was rejected"
+        );
         !is_empty
     }
 
@@ -385,7 +393,7 @@ impl History {
                 (attempt.placed_us, &attempt.stopping, nodes)
             });
             lines.push(format!(
-                "{} {} {:?} {:?} x {} {:?} {:?} MiB {:?} {:?}/{:?} priority {} stops nobody {} preemptible {} claim {}: {held:?}",
+                "{} {} {:?} {:?} x {} {:?} {:?} MiB {:?} {:?}/{:?} priority {} never_preempts {} preemptible {} preemptor {}: {held:?}",
                 run.id,
                 run.tenant,
                 run.phase,
@@ -614,7 +622,7 @@ proptest! {
         // Planned again and again at the same moment, it comes to rest, and stays there.
         let max_plans = 2 * history.state.live().len() + 2;
         let converged = (0..max_plans).any(|_| !history.plan());
-        prop_assert!(converged, "after {} plans at one moment", max_plans);
+        prop_assert!(converged, "no fixed point after {} plans", max_plans);
         prop_assert!(!history.plan());
         prop_assert_eq!(history.state.violations(), vec![]);
     }

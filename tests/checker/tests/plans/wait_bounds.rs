@@ -110,8 +110,8 @@ impl Simulation {
                     .map(|run| self.world.run(*run).attempts[0].placed_us);
                 return placed.max().unwrap_or(0);
             }
-            let next_us = next_us.expect("somebody waits, and something is to come");
-            assert!(next_us > self.world.now_us, "time goes on");
+            let next_us = next_us.expect("runs are still queued but no event is pending");
+            assert!(next_us > self.world.now_us, "time must advance");
             self.world.now_us = next_us;
         }
     }
@@ -167,7 +167,7 @@ proptest! {
         let bound_us = 60 * SECOND_US + GRACE_US;
         prop_assert!(
             placed_us - submitted_us <= bound_us,
-            "{} s after it asked, and {} s are promised",
+            "waited {} s, but the bound is {} s",
             (placed_us - submitted_us) / SECOND_US,
             bound_us / SECOND_US
         );
@@ -197,7 +197,7 @@ proptest! {
         let bound_us = sim.world.state.policy().minimum_run_ms * 1000 + GRACE_US;
         prop_assert!(
             placed_us - submitted_us <= bound_us,
-            "{} s after it asked, and {} s are promised",
+            "waited {} s, but the bound is {} s",
             (placed_us - submitted_us) / SECOND_US,
             bound_us / SECOND_US
         );
@@ -236,7 +236,7 @@ proptest! {
         let bound_us = reservation_delay_us + MAX_DURATION_US + 120 * SECOND_US;
         prop_assert!(
             placed_us - submitted_us <= bound_us,
-            "{} s after it asked, and {} s are the bound",
+            "waited {} s, but the bound is {} s",
             (placed_us - submitted_us) / SECOND_US,
             bound_us / SECOND_US
         );
@@ -272,7 +272,7 @@ proptest! {
         world.apply(Command::Place(commands::Place { placements: plan.placements }));
         let [one, other] = ["one", "other"]
             .map(|tenant| world.state.used_milli(&tenant_name(tenant), &pool_name("default")));
-        prop_assert_eq!(one + other, 32_000, "nothing idles");
-        prop_assert!(one.abs_diff(other) <= largest, "{} against {}, largest {}", one, other, largest);
+        prop_assert_eq!(one + other, 32_000, "all GPUs should be allocated");
+        prop_assert!(one.abs_diff(other) <= largest, "shares {} and {} differ by more than the largest run, {}", one, other, largest);
     }
 }

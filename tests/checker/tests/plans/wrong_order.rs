@@ -15,7 +15,7 @@ type Case = (&'static str, fn(&mut Plan), fn(&Violation) -> bool);
 fn check(world: &World, table: &[Case]) {
     let valid = plan(&world.state, world.now_us);
     let found = check_plan(&world.state, &valid, world.now_us);
-    assert_eq!(found, [], "the right plan: {valid:#?}");
+    assert_eq!(found, [], "the unmodified plan should be valid: {valid:#?}");
     for (case, mutate, is_expected) in table {
         let mut invalid = valid.clone();
         mutate(&mut invalid);
@@ -70,7 +70,7 @@ fn detects_rank_needlessly_split_across_islands() {
         &world,
         &[
             (
-                "the other node has a whole island",
+                "another node has a free island",
                 |plan| plan.placements = vec![placement(RunId(6), 1, &[("node-1", &[2, 3, 7])])],
                 |found| {
                     matches!(found, Violation::SplitOverIslands { fits_on, .. }
@@ -78,7 +78,7 @@ fn detects_rank_needlessly_split_across_islands() {
                 },
             ),
             (
-                "so has its own node",
+                "the same node has a free island",
                 |plan| plan.placements = vec![placement(RunId(6), 1, &[("node-2", &[2, 3, 4])])],
                 |found| {
                     matches!(found, Violation::SplitOverIslands { node, fits_on, .. }
@@ -175,7 +175,7 @@ fn detects_infeasible_or_delayed_reservation() {
         &world,
         &[
             (
-                "a microsecond too early",
+                "reservation starts one microsecond too early",
                 |plan| {
                     let start_us = &mut plan.reservations[0].start_us;
                     *start_us = start_us.map(|start_us| start_us - 1);
@@ -186,17 +186,17 @@ fn detects_infeasible_or_delayed_reservation() {
                 },
             ),
             (
-                "for half of the gang",
+                "reservation covers half of the gang",
                 |plan| drop(plan.reservations[0].ranks.pop()),
                 |found| matches!(found, Violation::IncompleteGang { run: RunId(3), .. }),
             ),
             (
-                "for a run that is over",
+                "reservation for a run that is not queued",
                 |plan| plan.reservations[0].run = RunId(1),
                 |found| matches!(found, Violation::NotQueued { run: RunId(1) }),
             ),
             (
-                "a guest who stays",
+                "backfilled run has no time limit",
                 |plan| plan.placements = vec![placement(RunId(4), 1, &[("node-1", &[1])])],
                 |found| {
                     matches!(

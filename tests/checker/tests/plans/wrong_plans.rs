@@ -23,7 +23,7 @@ fn check(setup: fn() -> (World, Plan), table: &[Case]) {
     assert_eq!(
         check_plan(&world.state, &valid, world.now_us),
         [],
-        "the right plan"
+        "the unmodified plan should be valid"
     );
     for (case, mutate, is_expected) in table {
         let (mut world, mut invalid) = setup();
@@ -72,24 +72,24 @@ fn detects_placements_that_do_not_fit() {
         two_waiting,
         &[
             (
-                "a run that is not there",
+                "unknown run",
                 |_, plan| plan.placements[0].run = RunId(99),
                 |found| matches!(found, Violation::NotQueued { run: RunId(99) }),
             ),
             (
-                "a run that runs already",
+                "run is already active",
                 |world, plan| {
                     assert_eq!(world.try_place(plan.placements[1].clone()), Ok(()));
                 },
                 |found| matches!(found, Violation::NotQueued { .. }),
             ),
             (
-                "twice",
+                "run is placed twice",
                 |_, plan| plan.placements.push(plan.placements[1].clone()),
                 |found| matches!(found, Violation::PlacedTwice { .. }),
             ),
             (
-                "an attempt too far",
+                "wrong attempt number",
                 |_, plan| plan.placements[1].attempt = 2,
                 |found| {
                     matches!(
@@ -103,7 +103,7 @@ fn detects_placements_that_do_not_fit() {
                 },
             ),
             (
-                "half a gang",
+                "incomplete gang",
                 |_, plan| drop(plan.placements[0].members.pop()),
                 |found| {
                     matches!(
@@ -117,12 +117,12 @@ fn detects_placements_that_do_not_fit() {
                 },
             ),
             (
-                "a gang on one node",
+                "two ranks on one node",
                 |_, plan| plan.placements[0].members[1] = plan.placements[0].members[0].clone(),
                 |found| matches!(found, Violation::SharedNode { .. }),
             ),
             (
-                "devices given twice",
+                "devices allocated twice",
                 |_, plan| plan.placements[0].members[1] = plan.placements[0].members[0].clone(),
                 |found| {
                     matches!(
@@ -135,7 +135,7 @@ fn detects_placements_that_do_not_fit() {
                 },
             ),
             (
-                "one device for two",
+                "too few devices",
                 |_, plan| drop(plan.placements[0].members[0].devices.pop()),
                 |found| {
                     matches!(
@@ -149,7 +149,7 @@ fn detects_placements_that_do_not_fit() {
                 },
             ),
             (
-                "the same device for both",
+                "duplicate device",
                 |_, plan| {
                     let devices = &mut plan.placements[0].members[0].devices;
                     devices[1] = devices[0].clone();
@@ -171,7 +171,7 @@ fn detects_placements_that_do_not_fit() {
                 |found| matches!(found, Violation::WrongDevices { found: 1, .. }),
             ),
             (
-                "another model",
+                "wrong GPU model",
                 |_, plan| {
                     plan.placements[0].members[0].node = node_name("node-3");
                     plan.placements[0].members[0].devices = vec![device("node-3", 0)];
@@ -179,7 +179,7 @@ fn detects_placements_that_do_not_fit() {
                 |found| matches!(found, Violation::WrongModel { .. }),
             ),
             (
-                "more memory than is left",
+                "device memory overcommitted",
                 |world, plan| {
                     let half = WorkloadSpec {
                         gpu_memory_mib: Some(12 * 1024),
@@ -201,7 +201,7 @@ fn detects_placements_that_do_not_fit() {
                 },
             ),
             (
-                "what is kept for the driver",
+                "driver memory reserve allocated",
                 |world, plan| {
                     let other = world.submit(WorkloadSpec {
                         gpu_memory_mib: Some(3 * 1024),
@@ -222,7 +222,7 @@ fn detects_placements_that_do_not_fit() {
                 },
             ),
             (
-                "more CPU than there is",
+                "CPU overcommitted",
                 |world, _| {
                     let mut smaller = describe("node-2", "default", "2xA100-80G");
                     smaller.cpu_milli = 39_000;
@@ -250,14 +250,14 @@ fn detects_placements_that_do_not_fit() {
                     matches!(
                         found,
                         Violation::WrongNode {
-                            reason: "it is not ready",
+                            reason: "node is not ready",
                             ..
                         }
                     )
                 },
             ),
             (
-                "another pool",
+                "node in another pool",
                 |_, plan| {
                     let rank = &mut plan.placements[0].members[0];
                     rank.node = node_name("gold-1");
@@ -267,7 +267,7 @@ fn detects_placements_that_do_not_fit() {
                     matches!(
                         found,
                         Violation::WrongNode {
-                            reason: "it is in another pool",
+                            reason: "node is in another pool",
                             ..
                         }
                     )
@@ -284,27 +284,27 @@ fn detects_placements_that_do_not_fit() {
                     matches!(
                         found,
                         Violation::WrongNode {
-                            reason: "it does not offer the runtime",
+                            reason: "node does not support the runtime",
                             ..
                         }
                     )
                 },
             ),
             (
-                "a node that is not there",
+                "unknown node",
                 |_, plan| plan.placements[1].members[0].node = node_name("node-9"),
                 |found| {
                     matches!(
                         found,
                         Violation::WrongNode {
-                            reason: "it does not exist",
+                            reason: "node does not exist",
                             ..
                         }
                     )
                 },
             ),
             (
-                "nothing for a run that fits",
+                "run fits but is not placed",
                 |_, plan| drop(plan.placements.pop()),
                 |found| {
                     matches!(
@@ -350,7 +350,7 @@ fn memory_cap_limits_allocation_on_shared_device() {
     assert_eq!(
         check_plan(&world.state, &halves, world.now_us),
         [],
-        "its own line binds now"
+        "the exact entry should override the patterns"
     );
 }
 
@@ -373,7 +373,7 @@ fn detects_placements_that_violate_quotas() {
         quotas,
         &[
             (
-                "above a ceiling",
+                "over the tenant's limit",
                 |world, plan| {
                     let more = world.submit_for("nlp", gpus(2));
                     plan.placements[1] = placement(more, 1, &[("node-1", &[2, 3])]);
@@ -391,7 +391,7 @@ fn detects_placements_that_violate_quotas() {
                 },
             ),
             (
-                "above a ceiling further up",
+                "over an ancestor's limit",
                 |world, plan| {
                     world.tenant("team");
                     world.accept(Command::SetTenant(commands::SetTenant {
@@ -405,7 +405,7 @@ fn detects_placements_that_violate_quotas() {
                 |found| matches!(found, Violation::OverLimit { .. }),
             ),
             (
-                "what could not be given back",
+                "non-preemptible run borrows",
                 |world, plan| {
                     let non_preemptible = world.submit_for(
                         "nlp",
@@ -427,7 +427,7 @@ fn detects_placements_that_violate_quotas() {
                 },
             ),
             (
-                "what is not lent",
+                "over the lending limit",
                 |world, plan| {
                     let large = world.submit_for("guests", gpus(4));
                     plan.placements = vec![placement(large, 1, &[("node-1", &[0, 1, 2, 3])])];
@@ -444,7 +444,7 @@ fn detects_placements_that_violate_quotas() {
                 },
             ),
             (
-                "who borrows before who is owed",
+                "borrower placed before the quota owner",
                 |world, plan| {
                     let large = world.submit_for("guests", gpus(3));
                     plan.placements = vec![placement(large, 1, &[("node-1", &[0, 1, 2])])];
@@ -461,7 +461,7 @@ fn detects_placements_that_violate_quotas() {
                 },
             ),
             (
-                "the lower priority before the higher",
+                "lower priority placed first",
                 |world, plan| {
                     world.submit_for(
                         "guests",
@@ -519,7 +519,7 @@ fn detects_forbidden_or_unnecessary_preemptions() {
         reclaimed,
         &[
             (
-                "a victim too many",
+                "unnecessary victim",
                 |world, plan| {
                     let owner = plan.preemptions[0].claimant;
                     let other = runs_of_tenant(world, "guests")[1];
@@ -542,29 +542,29 @@ fn detects_forbidden_or_unnecessary_preemptions() {
                 |found| matches!(found, Violation::NotStoppable { .. }),
             ),
             (
-                "an attempt that is over",
+                "attempt is not active",
                 |_, plan| plan.preemptions[0].attempt = 7,
                 |found| matches!(found, Violation::NotStoppable { .. }),
             ),
             (
-                "a victim that stops already",
+                "victim is already stopping",
                 |world, plan| {
                     world.cancel(plan.preemptions[0].run);
                 },
                 |found| matches!(found, Violation::NotStoppable { .. }),
             ),
             (
-                "a victim in its first while",
+                "victim is within its minimum run time",
                 |world, _| world.now_us -= MINUTE_US - 1_000_000,
                 |found| matches!(found, Violation::WithinMinRunTime { .. }),
             ),
             (
-                "for one that does not wait",
+                "preemptor is not queued",
                 |world, plan| plan.preemptions[0].claimant = runs_of_tenant(world, "guests")[1],
                 |found| matches!(found, Violation::InvalidPreemptor { .. }),
             ),
             (
-                "for one that would have more than its part of what is lent",
+                "preemptor would exceed its fair share",
                 |world, plan| {
                     let large = WorkloadSpec {
                         nodes: 2,
@@ -575,14 +575,14 @@ fn detects_forbidden_or_unnecessary_preemptions() {
                 |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
-                "for one of the same tenant without a higher priority",
+                "same tenant and priority",
                 |world, plan| {
                     plan.preemptions[0].claimant = world.submit_for("guests", gpus(1));
                 },
                 |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
-                "for one of the same tenant whose class stops nobody",
+                "same tenant and a non-preempting class",
                 |world, plan| {
                     let non_preempting = WorkloadSpec {
                         priority: 9,
@@ -594,7 +594,7 @@ fn detects_forbidden_or_unnecessary_preemptions() {
                 |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
-                "for more than is guaranteed",
+                "preemptor exceeds its guarantee",
                 |world, plan| {
                     let large = world.submit_for(
                         "nlp",
@@ -612,7 +612,7 @@ fn detects_forbidden_or_unnecessary_preemptions() {
                 |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
-                "two claims that together pass the guarantee",
+                "two preemptors together exceed the guarantee",
                 |world, plan| {
                     let second = world.submit_for("nlp", gpus(2));
                     let other = runs_of_tenant(world, "guests")[1];
@@ -621,7 +621,7 @@ fn detects_forbidden_or_unnecessary_preemptions() {
                 |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
-                "a victim whose end makes too little room",
+                "victim frees too little capacity",
                 |world, plan| {
                     plan.preemptions[0].claimant = world.submit_for(
                         "nlp",
@@ -643,7 +643,7 @@ fn detects_forbidden_or_unnecessary_preemptions() {
                 },
             ),
             (
-                "a borrower that would be cut below its quota",
+                "borrower would drop below its quota",
                 |world, plan| {
                     world.quota("guests", 2, None, None);
                     let other = runs_of_tenant(world, "guests")[1];
@@ -659,7 +659,7 @@ fn detects_forbidden_or_unnecessary_preemptions() {
                 |found| matches!(found, Violation::PreemptionNotPermitted { .. }),
             ),
             (
-                "two claims on the same room",
+                "two preemptors need the same node",
                 |world, plan| {
                     let second = world.submit_for(
                         "nlp",
@@ -716,7 +716,7 @@ fn detects_preemption_that_leaves_tenant_over_limit() {
     ));
     assert!(
         matches!(found(&[small])[..], [Violation::PreemptorOverQuota { .. }]),
-        "there is room, and 2 with 2 are above 3"
+        "the run fits, but 2 + 2 GPUs exceed the limit of 3"
     );
 }
 

@@ -53,7 +53,7 @@ fn training_script_is_run_tracked_registered_and_charged() {
     assert_eq!(tracked["tags"]["project"], "e2e");
     assert_eq!(
         tracked["tags"]["team"], "nlp",
-        "the run's cost tags are the tracked run's tags"
+        "tracking should include the run's cost tags"
     );
     assert_eq!(tracked["progress"], json!({"done": 20, "total": 20}));
     let series = platform.http().get(&format!(
@@ -67,7 +67,7 @@ fn training_script_is_run_tracked_registered_and_charged() {
             weight * weight
         })
         .collect();
-    assert_eq!(losses, expected, "bit for bit");
+    assert_eq!(losses, expected, "metric values should round-trip exactly");
 
     let models = platform
         .cli(&["models", "show", "toy-model", "--json"])
@@ -227,7 +227,11 @@ fn detached_run_supports_wait_cancel_and_json_output() {
         .cli(&["stop", &id, "--yes", "--reason", "seen enough"])
         .expect(0);
     let followed = follow.wait_with_output().unwrap();
-    assert_eq!(followed.status.code(), Some(143), "cancelled");
+    assert_eq!(
+        followed.status.code(),
+        Some(143),
+        "a cancelled run should exit with 143"
+    );
     // The shell of the script has a word of its own about what was ended.
     let log = String::from_utf8_lossy(&followed.stdout);
     assert!(log.starts_with("started\n"), "{log}");
@@ -304,7 +308,10 @@ fn attached_run_with_json_prints_json_lines() {
         .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
         .collect();
     assert!(lines.len() >= 2, "{lines:?}");
-    assert!(lines[0]["run"]["id"].is_string(), "the submit comes first");
+    assert!(
+        lines[0]["run"]["id"].is_string(),
+        "the first line should be the submit response"
+    );
     assert!(run.stderr.ends_with("\nthe end\n\n\n"), "{run:?}");
 }
 

@@ -44,7 +44,7 @@ impl World {
         let replica = match replica {
             Ok(replica) => replica,
             Err(reason) => {
-                let violation = format!("member {} cannot start: {reason}", member.id);
+                let violation = format!("member {} failed to start: {reason}", member.id);
                 return self.oracle.record_violation(self.now_us, "I5", violation);
             }
         };
@@ -400,7 +400,7 @@ impl World {
                 running.last_seen.clear();
             }
             let id = self.members[m].id;
-            self.log_line(|| format!("member {id} leads"));
+            self.log_line(|| format!("member {id} became leader"));
         } else if !leads && running.leading_since.take().is_some() {
             running.being_lost.clear();
             for session in std::mem::take(&mut running.sessions).into_values() {

@@ -499,10 +499,7 @@ impl World {
             .iter()
             .find(|run| !state.runs().contains_key(run));
         if let Some(run) = unseen {
-            let violation = format!(
-                "member {} reads, and does not know of {run}",
-                self.members[m].id
-            );
+            let violation = format!("stale read: member {} is missing {run}", self.members[m].id);
             self.oracle.record_violation(self.now_us, "I12", violation);
         }
         drop(state);

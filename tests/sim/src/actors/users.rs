@@ -172,7 +172,7 @@ impl World {
         };
         let faults: Vec<Fault> = self.random.bool().then_some(fault).into_iter().collect();
         if !faults.is_empty() {
-            *self.faults.entry("devices and nodes unfit").or_default() += 1;
+            *self.faults.entry("node and device faults").or_default() += 1;
         }
         Command::NoteFaults(commands::NoteFaults { node, faults })
     }
@@ -201,7 +201,7 @@ impl World {
         let Command::Submit(commands::Submit { user, .. }) =
             coordinator_fixtures::submit(coordinator_fixtures::spec())
         else {
-            unreachable!("a submit is a submit");
+            unreachable!("the fixture returns a Submit command");
         };
         Command::Submit(commands::Submit {
             spec: Box::new(spec),

@@ -86,7 +86,7 @@ impl World {
         if next != Some((&index, &events)) {
             let expected = next.map(|(index, _)| *index);
             let violation = format!(
-                "a watcher who knows all up to {} is told of {index}, and not of {expected:?}",
+                "watcher at index {} received index {index}, expected {expected:?}",
                 watcher.seen
             );
             self.oracle.record_violation(self.now_us, "I12", violation);

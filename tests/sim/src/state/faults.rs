@@ -37,16 +37,16 @@ impl Fault {
     pub fn kind(self) -> &'static str {
         match self {
             Self::MemberKilled(_) => "coordinators killed",
-            Self::Partition(..) => "wires cut",
-            Self::Isolated(Endpoint::Machine(_)) => "nodes cut off",
-            Self::Isolated(_) => "coordinators cut off",
+            Self::Partition(..) => "network partitions",
+            Self::Isolated(Endpoint::Machine(_)) => "nodes isolated",
+            Self::Isolated(_) => "coordinators isolated",
             Self::SlowDisk(_) => "disks slow",
             Self::DiskError(_) => "disk errors",
             Self::DiskFull(_) => "disks full",
             Self::DiskLost(_) => "disks lost",
             Self::ClockJumped(_) => "clocks jumped",
             Self::ClockStopped(_) => "clocks stopped",
-            Self::Paused(_) => "processes stopped",
+            Self::Paused(_) => "processes paused",
             Self::AgentKilled(_) => "agents killed",
             Self::Rebooted(_) => "nodes rebooted",
         }

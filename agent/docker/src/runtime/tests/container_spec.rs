@@ -89,6 +89,6 @@ fn missing_network_includes_host_network_hint() {
     let (context, _events) = context(folder.path(), Binds::default());
     let attempt = attempt(folder.path(), 1, BUSYBOX, &["true"]);
     let summary = spec::enforcement(&attempt.assignment, &context, &Capabilities::default());
-    let hint = "(to share the node's: platform tenants allow TENANT host-network --reason TEXT)";
+    let hint = "(for host networking: platform tenants allow TENANT host-network --reason TEXT)";
     assert!(summary.contains(hint), "{summary}");
 }

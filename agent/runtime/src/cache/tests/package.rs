@@ -111,16 +111,17 @@ fn rejects_oversized_header_without_buffering_it() {
         let zeros = zstd::encode_all(vec![0; PART_BYTES].as_slice(), 1).unwrap();
         let parts = usize::try_from(SIZE_BYTES).unwrap() / PART_BYTES;
         let bomb = [head, zeros.repeat(parts)].concat();
-        assert!(bomb.len() < 2 << 20, "it is small: {}", bomb.len());
+        assert!(
+            bomb.len() < 2 << 20,
+            "archive should be small: {}",
+            bomb.len()
+        );
         let mut rest = bomb.as_slice();
         let root = tempfile::tempdir().unwrap();
         let error = unpack_from(&mut rest, root.path(), SIZE_BYTES * 2, 5).unwrap_err();
         let message = error.to_string();
         assert!(message.contains("more than 1048576 bytes"), "{message}");
-        assert!(
-            rest.len() > bomb.len() / 2,
-            "most of it is not even unpacked"
-        );
+        assert!(rest.len() > bomb.len() / 2, "unpacking should stop early");
     }
 }
 

@@ -47,7 +47,7 @@ impl ChainVerifier {
         {
             return Err(mismatch(
                 last.sequence,
-                "it was changed while the chain was read",
+                "the entry changed during verification",
             ));
         }
         for entry in entries {
@@ -61,16 +61,19 @@ impl ChainVerifier {
         let (last_sequence, next) = (self.last_sequence(), self.last_sequence() + 1);
         match entry.sequence.cmp(&next) {
             Ordering::Less if entry.sequence == 0 => {
-                return Err(mismatch(0, "no entry has this number"));
+                return Err(mismatch(0, "0 is not a valid sequence number"));
             }
             Ordering::Less => {
-                return Err(mismatch(entry.sequence, "there is a second one"));
+                return Err(mismatch(entry.sequence, "duplicate sequence number"));
             }
             Ordering::Greater if entry.sequence == next + 1 => {
                 return Err(mismatch(next, "it is missing"));
             }
             Ordering::Greater => {
-                let missing = format!("it is missing, with all up to {}", entry.sequence - 1);
+                let missing = format!(
+                    "entries from here through {} are missing",
+                    entry.sequence - 1
+                );
                 return Err(mismatch(next, missing));
             }
             Ordering::Equal => {}
@@ -78,14 +81,14 @@ impl ChainVerifier {
         if entry.expected_hash() != entry.hash {
             return Err(mismatch(
                 next,
-                "it was changed: what it says has another hash than the one it carries",
+                "it was changed: its content does not match its hash",
             ));
         }
         if entry.previous != self.hash() {
             let reason = if last_sequence == 0 {
-                "it names an entry before it, and there is none".to_owned()
+                "the first entry references a previous entry".to_owned()
             } else {
-                format!("it follows another entry {last_sequence} than the one that is there")
+                format!("its previous hash does not match entry {last_sequence}")
             };
             return Err(mismatch(next, reason));
         }
@@ -98,7 +101,10 @@ impl ChainVerifier {
         let last_sequence = self.last_sequence();
         // Entries of earlier pages were there before the cluster was asked: it must know of them.
         if head.sequence < self.before_page {
-            return Err(mismatch(head.sequence + 1, "the cluster never made it"));
+            return Err(mismatch(
+                head.sequence + 1,
+                "the cluster never wrote this entry",
+            ));
         }
         match head.sequence.cmp(&last_sequence) {
             // Some were made since it was asked.
@@ -110,13 +116,13 @@ impl ChainVerifier {
                 }
                 Err(mismatch(
                     last_sequence,
-                    "the cluster made another one: this entry, and perhaps others before it, was \
-                     written anew with all hashes behind it",
+                    "its hash differs from the cluster's: this entry or an earlier one was rewritten along \
+                     with all later hashes",
                 ))
             }
             Ordering::Greater if page_was_full => Ok(false),
             Ordering::Greater => {
-                let missing = format!("it is missing, with all up to {}", head.sequence);
+                let missing = format!("entries from here through {} are missing", head.sequence);
                 Err(mismatch(last_sequence + 1, missing))
             }
         }
@@ -203,32 +209,34 @@ mod tests {
             (5, "changed", |stored| stored[4].at_us += 1),
             (5, "changed", |stored| stored[4].detail.clear()),
             (5, "missing", |stored| drop(stored.remove(4))),
-            (5, "with all up to 7", |stored| drop(stored.drain(4..7))),
+            (5, "through 7 are missing", |stored| {
+                drop(stored.drain(4..7))
+            }),
             (1, "missing", |stored| drop(stored.remove(0))),
-            (8, "with all up to 10", |stored| stored.truncate(7)),
-            (5, "a second one", |stored| {
+            (8, "through 10 are missing", |stored| stored.truncate(7)),
+            (5, "duplicate sequence", |stored| {
                 let forged = AuditEntry {
                     actor: "user:eve".to_owned(),
                     ..stored[4].clone()
                 };
                 stored.insert(5, with_hash(forged));
             }),
-            (6, "another entry 5", |stored| {
+            (6, "does not match entry 5", |stored| {
                 stored[4].actor = "user:eve".to_owned();
                 stored[4] = with_hash(stored[4].clone());
             }),
-            (1, "names an entry before it", |stored| {
+            (1, "references a previous entry", |stored| {
                 stored[0].previous = "ab".to_owned();
                 stored[0] = with_hash(stored[0].clone());
             }),
-            (0, "no entry", |stored| {
+            (0, "not a valid sequence", |stored| {
                 let forged = AuditEntry {
                     sequence: 0,
                     ..stored[0].clone()
                 };
                 stored.insert(0, with_hash(forged));
             }),
-            (11, "never made it", |stored| {
+            (11, "never wrote", |stored| {
                 let forged = AuditEntry {
                     sequence: 11,
                     previous: stored[9].hash.clone(),
@@ -236,7 +244,7 @@ mod tests {
                 };
                 stored.push(with_hash(forged));
             }),
-            (10, "written anew", |stored| {
+            (10, "rewritten", |stored| {
                 stored[4].actor = "user:eve".to_owned();
                 for at in 4..10 {
                     stored[at].previous = stored[at - 1].hash.clone();
@@ -249,7 +257,8 @@ mod tests {
             let mut stored = chain.clone();
             tamper(&mut stored);
             for page in 2..14 {
-                let found = verify_paged(&stored, &head(&chain), page).expect_err("it was seen");
+                let found = verify_paged(&stored, &head(&chain), page)
+                    .expect_err("tampering should be detected");
                 assert_eq!(
                     found.sequence, *sequence,
                     "tampering {number} by {page}: {found:?}"
@@ -266,10 +275,14 @@ mod tests {
     fn tolerates_entries_appended_during_verification() {
         let stored = valid_chain(6);
         let mut chain = ChainVerifier::default();
-        chain.verify_page(stored.clone()).expect("it fits");
+        chain
+            .verify_page(stored.clone())
+            .expect("page should verify");
         // The cluster was asked when it had made four.
         assert_eq!(chain.is_complete(&head(&stored[..4]), false), Ok(false));
-        chain.verify_page(stored[5..].to_vec()).expect("it fits");
+        chain
+            .verify_page(stored[5..].to_vec())
+            .expect("page should verify");
         assert_eq!(chain.is_complete(&head(&stored), false), Ok(true));
     }
 }

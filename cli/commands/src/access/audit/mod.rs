@@ -17,15 +17,15 @@ pub enum Audit {
     /// List audit log entries, newest first
     #[command(after_help = "\
 Examples:
-  # all that was done to a run
+  # all actions on one run
   platform audit list --subject run-17
 
   platform audit list --actor user:ana --since 7d
 
-  # who changed the policy, and to what (--json has it all)
+  # who changed the policy, and to what (--json shows all details)
   platform audit list --action policy.set
 
-Everyone sees what they did themselves, a platform administrator what anybody did.")]
+Users see their own actions. Platform administrators see all actions.")]
     List {
         /// Which
         #[command(flatten)]
@@ -39,9 +39,9 @@ Everyone sees what they did themselves, a platform administrator what anybody di
     },
     /// Verify the audit log's hash chain on this machine
     #[command(after_help = "\
-Each entry carries the hash of what it says and of the entry before it. All are read and hashed anew, \
-and the last is compared with the one that the coordinators agreed on. Exits with 1 when one does not \
-fit, and names the first.")]
+Each entry's hash covers its content and the previous entry. All hashes are recomputed, \
+and the last is compared with the one that the coordinators agreed on. On a mismatch, prints the first \
+invalid entry and exits with 1.")]
     Verify,
     /// Export the entries of a period, oldest first
     #[command(after_help = "\

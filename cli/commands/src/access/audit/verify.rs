@@ -24,7 +24,7 @@ pub async fn verify(client: &Client, printer: &Printer) -> Outcome {
         let page = response.report;
         let Some(head) = page.head else {
             return Err(Failure::forbidden(
-                "the chain is checked as a whole, and you are shown only what you did yourself",
+                "verification needs the entire audit log, but you can only read your own entries",
             )
             .allowed("role platform-admin")
             .hint("see your own entries with: platform audit list"));

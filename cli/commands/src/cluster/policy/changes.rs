@@ -130,12 +130,12 @@ impl PolicyChanges {
     pub fn check(&self) -> Result<(), Failure> {
         let has_price = !self.prices.is_empty() || !self.no_prices.is_empty();
         if self.prices_from.is_some() && !has_price {
-            return Err(Failure::usage("--from says when, and no price is named")
+            return Err(Failure::usage("--from requires a price change")
                 .allowed("--from with --price or --no-price"));
         }
         if *self == PolicyChanges::default() {
             return Err(
-                Failure::usage("nothing to change was named").hint("platform policy set --help")
+                Failure::usage("no changes were specified").hint("platform policy set --help")
             );
         }
         Ok(())
@@ -152,7 +152,7 @@ impl PolicyChanges {
         let sums = &mut policy.gpu_memory_cap_sums_mib;
         edit(
             sums,
-            "GPU-memory cap in sum for",
+            "total GPU-memory cap for",
             self.cap_sums,
             self.no_cap_sums,
         )?;
@@ -168,7 +168,7 @@ impl PolicyChanges {
         edit(classes, "priority class", self.priority_classes, removed)?;
         let responses = policy.fault_responses.get_or_insert_default();
         let removed = self.no_fault_responses;
-        edit(responses, "line for fault", self.fault_responses, removed)?;
+        edit(responses, "rule for fault", self.fault_responses, removed)?;
         let changes_indexes =
             !self.package_indexes.is_empty() || !self.no_package_indexes.is_empty();
         // A server of an earlier release does not know this field and refuses a policy that has it.
@@ -266,7 +266,7 @@ fn schedule_prices(
                 zone.text(from_us)
             ))
             .allowed(if known.is_empty() {
-                "none is to come".to_owned()
+                "no prices are scheduled".to_owned()
             } else {
                 known.join(", ")
             }));
@@ -361,7 +361,10 @@ mod tests {
             .map(|price| (price.gpu_model.as_str(), price.price_micro))
             .collect();
         assert_eq!(listed, [("A100", 3), ("T4", 2)]);
-        assert_eq!(both.gpu_hour_price_micro["T4"], 350_000, "now as before");
+        assert_eq!(
+            both.gpu_hour_price_micro["T4"], 350_000,
+            "the current price should be unchanged"
+        );
         let remove = |model: &str| PolicyChanges {
             no_prices: vec![model.to_owned()],
             prices_from: Some("2027-01-01".to_owned()),

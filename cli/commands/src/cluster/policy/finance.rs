@@ -68,7 +68,7 @@ fn discount(text: &str) -> Result<(String, u32), Failure> {
 
 fn cost_centre(text: &str) -> Result<(String, String), Failure> {
     let Some((runs, centre)) = text.rsplit_once('=') else {
-        return Err(Failure::usage(format!("`{text}` names no cost centre"))
+        return Err(Failure::usage(format!("missing cost centre in `{text}`"))
             .allowed("tenant:NAME=CENTRE, tag:KEY=VALUE=CENTRE"));
     };
     Ok((runs.trim().to_owned(), centre.trim().to_owned()))

@@ -90,7 +90,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     {
         return Err(
             Failure::error(format!("the policy is at version {}", current.version))
-                .hint("look again with `platform policy show`"),
+                .hint("review the current policy with `platform policy show`"),
         );
     }
     let (updated, zone) = apply_changes(client, current, changes).await?;
@@ -108,9 +108,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     let policy: PolicyView = client.put("/v1/policy", &updated).await?;
     printer.result(&policy, |_| cli_views::policy(&policy, &zone))?;
     if sets_classes {
-        printer.note(
-            "runs that wait or run keep the class, the priority and the rights that they have",
-        );
+        printer.note("queued and running runs keep their current class, priority and rights");
     }
     Ok(exit::DONE)
 }

@@ -28,8 +28,8 @@ Examples:
   platform schedule report.py --after-pipeline nightly
   platform schedule list
 
-The schedule keeps the folder as it is now: repeat the command to change code or triggers. It is named after the pipeline \
-or script, or by --name. {date} and {time} in arguments become the time for which it runs.";
+The schedule stores a snapshot of the folder: repeat the command to change code or triggers. It is named after the pipeline \
+or script, or by --name. {date} and {time} in arguments become the scheduled time.";
 
 const WHEN: &str = "When";
 /// Flags of `platform run` that mean nothing for a schedule.
@@ -66,7 +66,7 @@ fn adapt_run_arg(arg: clap::Arg) -> clap::Arg {
     match arg.get_id().as_str() {
         "command" => arg.trailing_var_arg(false).help("FILE.py, FILE.py:PIPELINE, or -- PROGRAM [ARGS]"),
         "name" => arg.help("Name of the schedule and its runs [default: that of the pipeline, or the script and its folder]"),
-        "dry_run" => arg.help("Check the schedule and print its next times, change nothing"),
+        "dry_run" => arg.help("Validate the schedule and print its next start times without saving it"),
         id if HIDDEN_RUN_FLAGS.contains(&id) => arg.hide(true),
         _ => arg,
     }
@@ -193,7 +193,7 @@ pub async fn run(global: &Global, printer: &Printer, args: ScheduleArgs) -> Outc
         ScheduleCommand::Resume(selector) => (selector.change(client, "/resume", None).await?, ""),
         ScheduleCommand::Start(selector) => (
             selector.change(client, "/start", None).await?,
-            "its run is next; see it with: platform ps",
+            "a run will start shortly; see it with: platform ps",
         ),
         ScheduleCommand::TakeOver(selector) => {
             (selector.change(client, "/take-over", None).await?, "")
@@ -238,7 +238,7 @@ async fn set(global: &Global, printer: &Printer, when: TriggerArgs, args: RunArg
             "`{word}` is neither a file nor a subcommand of `platform schedule`"
         ))
         .hint(format!(
-            "name the file, as in {word}.py; a program goes behind `--`"
+            "give a file such as {word}.py, or put a program after `--`"
         )));
     }
     let triggers = when.triggers(&args.folder)?;
@@ -316,7 +316,7 @@ fn check_address(address: &str, folder: &Path) -> Result<(), Failure> {
         Some(file) if folder.join(file).is_file() => Ok(()),
         Some(file) => Err(Failure::usage(format!("{file} is not in the folder {}", folder.display()))),
         None if address.starts_with('/') || address.contains("://") => Ok(()),
-        None => Err(Failure::usage(format!("{address} would be looked for in the schedule's copy of the folder, which never changes"))
+        None => Err(Failure::usage(format!("relative path {address} refers to the schedule's copy of the folder, which never changes"))
             .allowed("an absolute path that the nodes reach, a URL, or FILE.py:FUNCTION")),
     }
 }

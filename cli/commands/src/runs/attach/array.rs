@@ -47,7 +47,7 @@ pub async fn attach(client: &Client, printer: &Printer, id: &str) -> Outcome {
     print_result?;
     let Some(ended) = ended.transpose()? else {
         printer.note(&format!(
-            "detached; {id} goes on\n  platform runs list --array {id}\n  platform stop {id}"
+            "detached; {id} continues\n  platform runs list --array {id}\n  platform stop {id}"
         ));
         return Ok(exit::DETACHED);
     };

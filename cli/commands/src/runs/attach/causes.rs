@@ -115,7 +115,7 @@ fn file_hint(path: &str, uploaded: &Listing) -> Option<String> {
     }
     uploaded.is_outside(named).then(|| {
         format!(
-            "{} lies outside the folder that was sent: copy it into the folder, and open it by its path there",
+            "{} is outside the uploaded folder: copy it into the folder and use a relative path",
             plain(path)
         )
     })
@@ -144,7 +144,7 @@ fn local_module_hint(module: &str, uploaded: &Listing) -> Option<String> {
     let folder = uploaded.folder_of_module(module)?.display().to_string();
     let folder = if folder.is_empty() { "." } else { &folder };
     Some(format!(
-        "the module {} is in your folder, where Python does not look for it: add --env PYTHONPATH={}",
+        "the module {} is in your folder but not on Python's search path: add --env PYTHONPATH={}",
         plain(module),
         plain(folder)
     ))
@@ -164,7 +164,7 @@ fn package_hint(module: &str, spec: &RunSpec) -> String {
         }
     };
     format!(
-        "the module {} is not installed there: {text}",
+        "the module {} is not installed in the run's environment: {text}",
         plain(module)
     )
 }
@@ -172,7 +172,7 @@ fn package_hint(module: &str, spec: &RunSpec) -> String {
 fn ignored_file_hint(text: &str, ignored: &Path) -> String {
     let ignored = plain(&ignored.display().to_string());
     format!(
-        "{} is in your folder and was not sent, for an ignore file leaves {ignored} out: add a line `!{ignored}` to \
+        "{} was not uploaded because an ignore file excludes {ignored}: add a line `!{ignored}` to \
          .platformignore",
         plain(text)
     )
@@ -252,7 +252,7 @@ mod tests {
              '/srv/agent/attempts/run-7-1-0/work/../beside.csv'",
         ] {
             let hint = hint(&[outside], uploaded);
-            assert!(hint.starts_with("../beside.csv lies outside the folder that was sent"));
+            assert!(hint.starts_with("../beside.csv is outside the uploaded folder"));
         }
     }
 

@@ -75,7 +75,7 @@ impl<'a> RunDisplay<'a> {
     pub fn update(&mut self, line: WatchLine) -> Result<(), Failure> {
         if self.disconnected {
             self.disconnected = false;
-            self.note("connected again");
+            self.note("reconnected");
         }
         if self.printer.json && self.show_status {
             self.printer.event(&line)?;
@@ -138,7 +138,7 @@ impl<'a> RunDisplay<'a> {
     pub fn log_incomplete(&mut self) {
         let id = self.run.id.clone();
         self.note(&format!(
-            "the log may be incomplete; later: platform logs {id}"
+            "the log may be incomplete; fetch it later with: platform logs {id}"
         ));
     }
 
@@ -146,7 +146,7 @@ impl<'a> RunDisplay<'a> {
     pub fn connection_lost(&mut self) {
         if !self.disconnected {
             self.disconnected = true;
-            self.note("connection lost; the run goes on, connecting again");
+            self.note("connection lost; the run continues, reconnecting");
         }
     }
 

@@ -139,9 +139,7 @@ pub async fn watch_until<T: DeserializeOwned>(
         };
         while let Some(line) = lines.next().await? {
             let view: T = serde_json::from_slice(&line).map_err(|error| {
-                Failure::error(format!(
-                    "{path} holds something else than expected: {error}"
-                ))
+                Failure::error(format!("unexpected response from {path}: {error}"))
             })?;
             if is_last(&view) {
                 return Ok(view);
@@ -170,9 +168,7 @@ pub async fn watch(
         };
         while let Some(line) = lines.next().await? {
             let line: WatchLine = serde_json::from_slice(&line).map_err(|error| {
-                Failure::error(format!(
-                    "the watch of {run} holds something else than expected: {error}"
-                ))
+                Failure::error(format!("unexpected response while watching {run}: {error}"))
             })?;
             let is_last = line.run.ended_us.is_some() && !line.is_settling;
             let ended = is_last.then(|| line.run.clone());
@@ -375,7 +371,7 @@ impl LineReader {
                 return Ok(Some(line));
             }
             if self.buffer.len() > MAX_LINE_BYTES {
-                return Err(Failure::error("the watch holds a line longer than 16 MiB"));
+                return Err(Failure::error("a line in the watch stream exceeds 16 MiB"));
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => {

@@ -60,7 +60,7 @@ pub async fn attach(
     match outcome? {
         None => {
             printer.note(&format!(
-                "detached; {id} goes on\n  platform logs -f {id}\n  platform stop {id}"
+                "detached; {id} continues\n  platform logs -f {id}\n  platform stop {id}"
             ));
             Ok(exit::DETACHED)
         }
@@ -78,7 +78,7 @@ pub async fn attach(
             }
             if printer.quiet && ended.exit_code.is_none() && ended.state == "failed" {
                 // It never spoke for itself, so its log does not say why.
-                let reason = ended.detail.as_deref().unwrap_or("for no reason it gave");
+                let reason = ended.detail.as_deref().unwrap_or("no reason was reported");
                 printer.failure(
                     &Failure::error(format!("{id} failed: {reason}"))
                         .hint(format!("platform runs show {id}")),

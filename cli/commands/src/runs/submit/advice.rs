@@ -127,7 +127,7 @@ pub fn unused_gpus(spec: &RunSpec, code: &ScriptSource) -> Option<String> {
         }
         Some((launcher @ ("accelerate" | "deepspeed"), None)) if nodes > 1 => {
             return Some(format!(
-                "{launcher} does not know of the other nodes, so each may train a separate model; use: --launcher {launcher} SCRIPT"
+                "{launcher} is not configured for the other nodes, so each may train a separate model; use: --launcher {launcher} SCRIPT"
             ));
         }
         Some(_) => return None,

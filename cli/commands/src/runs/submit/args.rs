@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  # a script; what follows it is its own
+  # a script; arguments after it go to the script
   platform run --tag team=nlp train.py --epochs 3
 
   # a notebook, executed as it is
@@ -34,15 +34,15 @@ Examples:
   # the plan and the price, nothing submitted
   platform run --dry-run train.py
 
-  # here and now, without the platform
+  # locally, without the platform
   platform run --dev train.py
 
-Defaults can stand in platform.toml beside the script, under the same names (gpu_fraction = 0.5) and \
-the tables [tags] and [env]; flags win. What git ignores or .platformignore names is not uploaded. \
-Exits with the workload's own exit code. Ctrl-C detaches: the run goes on.";
+Defaults can be set in platform.toml next to the script, under the same names (gpu_fraction = 0.5) and \
+the tables [tags] and [env]; flags override them. Files ignored by git or .platformignore are not uploaded. \
+Exits with the workload's own exit code. Ctrl-C detaches: the run continues.";
 
 const DEVICES: &str = "Devices";
-const SCHEDULING: &str = "Place and order";
+const SCHEDULING: &str = "Scheduling";
 const COST: &str = "Cost";
 const WORKLOAD: &str = "Workload";
 const FOLDER: &str = "Folder";

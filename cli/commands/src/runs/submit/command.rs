@@ -78,7 +78,7 @@ fn shell(folder: &Path, input: &str) -> Result<Vec<String>, Failure> {
         let limit = interpreter::MAX_SHEBANG_BYTES as u64;
         file.take(limit).read_to_end(&mut start)
     });
-    read.map_err(|error| Failure::usage(format!("{} cannot be read: {error}", script.display())))?;
+    read.map_err(|error| Failure::usage(format!("failed to read {}: {error}", script.display())))?;
     let mut words = interpreter::parse_shebang(&start)
         .unwrap_or_default()
         .into_iter();
@@ -109,7 +109,7 @@ pub fn reject_stdin_program(resolved: &ResolvedCommand) -> Result<(), Failure> {
     Err(Failure::usage(format!(
         "{name} would read its program from standard input, which a run does not have"
     ))
-    .hint("write the program to a file of the folder: platform run SCRIPT"))
+    .hint("save the program to a file in the folder, then use: platform run SCRIPT"))
 }
 
 /// What a script was saved as that its interpreter does not read as meant, as editors and shells of Windows do.
@@ -121,7 +121,7 @@ pub fn encoding_warning(folder: &Path, resolved: &ResolvedCommand) -> Option<Str
     let is_utf_16 = text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff");
     if is_utf_16 {
         return Some(format!(
-            "{name} is saved as UTF-16, which no interpreter reads: save it as UTF-8"
+            "{name} is saved as UTF-16, which interpreters cannot read: save it as UTF-8"
         ));
     }
     let is_for_shell = kind == Some("sh") || kind.is_none() && text.starts_with(b"#!");
@@ -130,8 +130,7 @@ pub fn encoding_warning(folder: &Path, resolved: &ResolvedCommand) -> Option<Str
         .any(|line| line.ends_with(b"\r"));
     (is_for_shell && has_cr).then(|| {
         format!(
-            "{name} has line ends of Windows, which a shell takes for a part of its commands: save it with those of Unix \
-             (LF)"
+            "{name} has Windows line endings, which break shell commands: save it with Unix line endings (LF)"
         )
     })
 }
@@ -153,7 +152,7 @@ pub fn default_script(folder: &Path) -> Result<String, Failure> {
         ))
         .hint("platform run -C DIR, or platform run -- PROGRAM")),
         [first, ..] => Err(Failure::usage(
-            "nothing to run was named, and the folder has several scripts",
+            "no script was specified, and the folder has several scripts",
         )
         .allowed(scripts.join(", "))
         .hint(format!("platform run {first}"))),
@@ -205,10 +204,10 @@ fn relative_script_path(folder: &Path, input: &str) -> Result<PathBuf, Failure> 
     let path = folder.join(input);
     let outside = || {
         Failure::usage(format!(
-            "{input} lies outside the folder {}",
+            "{input} is outside the folder {}",
             folder.display()
         ))
-        .allowed("a script within the folder, which is what is packed")
+        .allowed("a script inside the uploaded folder")
         .hint("run in its folder: platform run -C DIR SCRIPT")
     };
     // By its text first: what is outside is said to be outside even where it does not exist.
@@ -248,10 +247,10 @@ fn suggest_scripts(folder: &Path, input: &str) -> String {
         return format!("did you mean {suggestion}?");
     }
     match scripts.len() {
-        0 => "there is no script in it; -C DIR names another folder".to_owned(),
-        1..=8 => format!("there is: {}", scripts.join(", ")),
+        0 => "the folder has no scripts; choose another folder with -C DIR".to_owned(),
+        1..=8 => format!("available scripts: {}", scripts.join(", ")),
         more => format!(
-            "there is: {} and {} more",
+            "available scripts: {} and {} more",
             scripts[..8].join(", "),
             more - 8
         ),
@@ -472,7 +471,7 @@ mod tests {
         assert_eq!(default_script(&folder).unwrap(), "explore.ipynb");
         std::fs::write(folder.join("other.py"), "").unwrap();
         insta::assert_snapshot!(default_script(&folder).unwrap_err(), @r"
-        nothing to run was named, and the folder has several scripts
+        no script was specified, and the folder has several scripts
           allowed: explore.ipynb, other.py
           hint: platform run explore.ipynb
         ");

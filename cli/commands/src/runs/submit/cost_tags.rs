@@ -57,12 +57,12 @@ pub async fn infer_required_tags(
         }
         let may_be_tenant = rule.allowed.is_empty() || rule.allowed.contains(&tenant);
         let (value, source) = match script_tags.get(&key) {
-            Some(value) => (value.clone(), "as the script says"),
+            Some(value) => (value.clone(), "as set in the script"),
             None if key == TEAM && may_be_tenant => (tenant.clone(), "your tenant"),
             None => continue,
         };
         printer.note(&format!(
-            "charged to {key}={value}, {source}; to another with --tag {key}=VALUE"
+            "charged to {key}={value}, {source}; override with --tag {key}=VALUE"
         ));
         spec.tags.insert(key, value);
     }

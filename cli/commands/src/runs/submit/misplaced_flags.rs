@@ -76,7 +76,7 @@ impl MisplacedFlags {
         match self.diagnose("--dry-run") {
             None => Ok(()),
             Some((problem, fix)) => Err(Failure::usage(problem).hint(format!(
-                "{fix}; for the script's own, put -- before the script"
+                "{fix}; to pass it to the script, put -- before the script"
             ))),
         }
     }
@@ -103,7 +103,7 @@ impl MisplacedFlags {
             .collect();
         (!flags.is_empty()).then(|| {
             format!(
-                "{} after {} are for the script: flags of the platform stand before it",
+                "{} after {} are passed to the script: put platform flags before it",
                 flags.join(", "),
                 self.script
             )
@@ -146,7 +146,7 @@ mod tests {
     fn rejects_dry_run_flag_after_script() {
         insta::assert_snapshot!(detect("train.py --dry-run").check().unwrap_err(), @r"
         --dry-run after train.py is an argument of the script
-          hint: write: platform run --dry-run train.py; for the script's own, put -- before the script
+          hint: write: platform run --dry-run train.py; to pass it to the script, put -- before the script
         ");
         assert_eq!(detect("train.py --dry").check(), Ok(()));
     }
@@ -154,7 +154,8 @@ mod tests {
     #[test]
     fn warns_only_about_flags_rare_in_scripts() {
         let warning = detect("train.py --pool a100 --seed 1 --gpus 2").warning();
-        let expected = "--gpus, --pool after train.py are for the script: flags of the platform stand before it";
+        let expected =
+            "--gpus, --pool after train.py are passed to the script: put platform flags before it";
         assert_eq!(warning.as_deref(), Some(expected));
         let own = "train.py --lr 3 --seed 1 --model bert gpus -- -C x";
         assert_eq!(detect(own).warning(), None);

@@ -83,7 +83,7 @@ pub async fn plan_with_package(
         stored,
     };
     if let Some(seed) = seed {
-        printer.note(&format!("drawn with --seed {seed}"));
+        printer.note(&format!("sampled with --seed {seed}"));
     }
     let mut request = SubmitRequest {
         spec,
@@ -157,7 +157,7 @@ fn submitted_id(submitted: &SubmitResponse) -> Result<&str, Failure> {
     let array = submitted.array.as_ref().map(|array| array.id.as_str());
     let run = submitted.run.as_ref().map(|run| run.id.as_str());
     array.or(run).ok_or_else(|| {
-        Failure::error("the platform took the run but did not name it").hint("platform ps")
+        Failure::error("the platform accepted the run but returned no id").hint("platform ps")
     })
 }
 
@@ -166,8 +166,8 @@ pub fn print_detached(printer: &Printer, submitted: &SubmitResponse) -> Outcome 
     let id = submitted_id(submitted)?;
     printer.result(submitted, |_| id.to_owned())?;
     printer.note(&match submitted.array {
-        Some(_) => format!("see them with: platform runs list --array {id}"),
-        None => format!("come back with: platform logs -f {id}"),
+        Some(_) => format!("list the runs with: platform runs list --array {id}"),
+        None => format!("follow it with: platform logs -f {id}"),
     });
     Ok(exit::DONE)
 }
@@ -204,14 +204,14 @@ fn random_seed() -> Result<u64, Failure> {
     // Short enough to be typed again.
     getrandom::u32()
         .map(u64::from)
-        .map_err(|error| Failure::error(format!("the system gives no random numbers: {error}")))
+        .map_err(|error| Failure::error(format!("failed to generate a random seed: {error}")))
 }
 
 /// Compression is work for a thread of its own: the connection is not kept waiting by it.
 async fn pack_off_thread(listing: Listing) -> Result<(Listing, Package), Failure> {
     tokio::task::spawn_blocking(move || pack::pack(&listing).map(|package| (listing, package)))
         .await
-        .map_err(|error| Failure::error(format!("packing stopped: {error}")))?
+        .map_err(|error| Failure::error(format!("failed to pack the folder: {error}")))?
 }
 
 async fn plan(
@@ -238,7 +238,7 @@ pub async fn upload_package(
     printer: &Printer,
     package: Package,
 ) -> Result<(), Failure> {
-    let bar = printer.byte_bar(package.packed_bytes, "sending the folder");
+    let bar = printer.byte_bar(package.packed_bytes, "uploading the folder");
     let progress_bar = bar.clone();
     let payload = Payload::File {
         file: Arc::new(package.file),

@@ -57,7 +57,7 @@ impl PipelineArgs {
         match pipeline_functions(text.as_deref().unwrap_or_default()).as_slice() {
             [] if self.is_required || self.fresh || !self.arguments.is_empty() => {
                 Err(Failure::usage(format!("{target} has no function with @platform.pipeline"))
-                    .hint("name one that the script imports as FILE.py:NAME; run other scripts with: platform run"))
+                    .hint("select an imported pipeline with FILE.py:NAME; run other scripts with: platform run"))
             }
             [] => Ok(()),
             [name] => {
@@ -66,7 +66,7 @@ impl PipelineArgs {
             }
             names => Err(Failure::usage(format!("{target} has {} pipelines", names.len()))
                 .allowed(names.join(", "))
-                .hint(format!("name one: {target}:{}", names[0]))),
+                .hint(format!("select one: {target}:{}", names[0]))),
         }
     }
 

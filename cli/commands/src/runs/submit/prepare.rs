@@ -71,7 +71,8 @@ pub fn prepare(mut args: RunArgs, is_separated: bool) -> Result<PreparedRun, Fai
                 spec.requirements_path = Some(packed_path);
             }
             Some((file, _)) => listing.warnings.push(format!(
-                "packages that {file} names are not installed on an image: --no-requirements says that it has them"
+                "packages listed in {file} are not installed in a custom image; pass --no-requirements if \
+                 the image has them"
             )),
             None => {}
         }
@@ -160,18 +161,18 @@ fn check_requirements_file(folder: &Path, file_name: &str) -> Result<String, Fai
             "{file_name} is not in the folder {}",
             folder.display()
         ))
-        .hint("--no-requirements installs nothing")
+        .hint("pass --no-requirements to install no packages")
     })?;
     let relative = real_path.strip_prefix(folder).map_err(|_| {
         Failure::usage(format!(
-            "{file_name} lies outside the folder {}",
+            "{file_name} is outside the folder {}",
             folder.display()
         ))
         .allowed("a file within the folder")
     })?;
     let bytes = std::fs::read(&real_path).map_err(on_path("read", &real_path))?;
     let read = agent_host::text::decode_requirements(&bytes).map_err(not_text(file_name));
-    read.map_err(|failure| failure.allowed("one requirement a line"))?;
+    read.map_err(|failure| failure.allowed("one requirement per line"))?;
     Ok(relative.to_string_lossy().into_owned())
 }
 
@@ -251,7 +252,7 @@ mod tests {
         std::fs::write(folder.path().join("requirements.txt"), b"PK\x03\x04\0").unwrap();
         insta::assert_snapshot!(prepare(train_args(folder.path(), RunArgs::default())).unwrap_err(), @r"
         requirements.txt: line 1 has zero bytes: it is a binary file, or text in two encodings
-          allowed: one requirement a line
+          allowed: one requirement per line
           hint: save it as UTF-8
         ");
         let none = RunArgs {

@@ -60,7 +60,7 @@ pub fn apply_defaults(args: RunArgs, folder: &Path) -> Result<RunArgs, Failure> 
 fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
     let table: toml::Table = toml::from_str(text).map_err(|error| {
         Failure::usage(format!(
-            "{FILE} is not TOML: {}",
+            "{FILE} is not valid TOML: {}",
             error.to_string().trim_end()
         ))
     })?;
@@ -151,7 +151,7 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
                 args.environment.splice(0..0, environment);
             }
             unknown => {
-                let failure = Failure::usage(format!("{FILE} has no key `{unknown}`"))
+                let failure = Failure::usage(format!("unknown key `{unknown}` in {FILE}"))
                     .allowed(KEYS.join(", "));
                 return Err(match parse::nearest(unknown, KEYS) {
                     Some(suggestion) => failure.hint(format!("did you mean `{suggestion}`?")),
@@ -163,7 +163,7 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
     if table.contains_key("gpus") && table.contains_key("gpu_fraction") {
         return Err(
             Failure::usage(format!("{FILE} has both `gpus` and `gpu_fraction`"))
-                .hint("keep one of them"),
+                .hint("remove one of them"),
         );
     }
     Ok(args)
@@ -186,20 +186,24 @@ impl TomlEntry<'_> {
     }
 
     fn invalid(&self, allowed: &str) -> Failure {
-        Failure::usage(format!("`{}` in {FILE} is {}", self.key, self.value)).allowed(allowed)
+        Failure::usage(format!(
+            "invalid value for `{}` in {FILE}: {}",
+            self.key, self.value
+        ))
+        .allowed(allowed)
     }
 
     fn text(&self) -> Result<String, Failure> {
         match self.value.as_str() {
             Some(text) if !text.is_empty() => Ok(text.to_owned()),
-            _ => Err(self.invalid("a text that is not empty")),
+            _ => Err(self.invalid("a non-empty string")),
         }
     }
 
     fn integer(&self, min: i64, max: i64) -> Result<i64, Failure> {
         match self.value.as_integer() {
             Some(number) if (min..=max).contains(&number) => Ok(number),
-            _ => Err(self.invalid(&format!("a whole number, {min} to {max}"))),
+            _ => Err(self.invalid(&format!("an integer from {min} to {max}"))),
         }
     }
 
@@ -215,7 +219,7 @@ impl TomlEntry<'_> {
             toml::Value::String(text) => text.clone(),
             toml::Value::Integer(number) => number.to_string(),
             toml::Value::Float(number) => number.to_string(),
-            _ => return Err(self.invalid("a value as on the command line")),
+            _ => return Err(self.invalid("a string or number in the same format as the flag")),
         };
         parse(&text).map_err(|failure| self.with_context(failure))
     }
@@ -225,14 +229,14 @@ impl TomlEntry<'_> {
             let texts = texts.iter().map(|text| text.as_str().map(str::to_owned));
             texts.collect::<Option<Vec<String>>>()
         });
-        texts.ok_or_else(|| self.invalid(&format!("a list of texts, as in [{example:?}]")))
+        texts.ok_or_else(|| self.invalid(&format!("a list of strings, such as [{example:?}]")))
     }
 
     fn string_table(&self) -> Result<BTreeMap<String, String>, Failure> {
         let table = self
             .value
             .as_table()
-            .ok_or_else(|| self.invalid("a table of texts"))?;
+            .ok_or_else(|| self.invalid("a table of strings"))?;
         table
             .iter()
             .map(|(name, value)| match value {
@@ -241,10 +245,10 @@ impl TomlEntry<'_> {
                     Ok((name.clone(), value.to_string()))
                 }
                 _ => Err(Failure::usage(format!(
-                    "`{name}` in [{}] of {FILE} is {value}",
+                    "invalid value for `{name}` in [{}] of {FILE}: {value}",
                     self.key
                 ))
-                .allowed("a text")),
+                .allowed("a string")),
             })
             .collect()
     }

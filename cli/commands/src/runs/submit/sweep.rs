@@ -35,7 +35,7 @@ pub enum SweepMode {
 }
 
 /// Heading of the flags for many runs.
-pub const SWEEP_HEADING: &str = "Many at once";
+pub const SWEEP_HEADING: &str = "Arrays and sweeps";
 
 /// Flags of a sweep.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
@@ -60,17 +60,18 @@ pub struct Sweep {
 /// Reads `lr=0.1,0.01`, `depth=2..6`, `lr=0.0001..0.1` and `lr=0.0001..0.1:log`.
 fn parse(text: &str) -> Result<(String, SearchSpace), Failure> {
     let invalid = |reason: &str| {
-        Failure::usage(format!("`{text}` is not a sweep: {reason}"))
-            .allowed("lr=0.1,0.01, depth=2..6, or drawn: lr=0.0001..0.1, lr=0.0001..0.1:log")
+        Failure::usage(format!("invalid sweep `{text}`: {reason}")).allowed(
+            "lr=0.1,0.01 or depth=2..6; in random mode also lr=0.0001..0.1 or lr=0.0001..0.1:log",
+        )
     };
     let (name, values) = text
         .split_once('=')
         .filter(|(name, _)| !name.is_empty())
-        .ok_or_else(|| invalid("it has no name"))?;
+        .ok_or_else(|| invalid("missing parameter name"))?;
     let values = match values.split_once("..") {
         None => parse_list(values).ok_or_else(|| invalid("a value is empty"))?,
         Some((first, last)) => parse_range(first, last).ok_or_else(|| {
-            invalid("a range goes from a smaller number to a greater one, and :log above 0")
+            invalid("a range must be ascending, and a :log range must start above 0")
         })?,
     };
     Ok((name.to_owned(), values))
@@ -118,8 +119,8 @@ pub fn request(sweep: &Sweep, default_seed: u64) -> Result<(SweepRequest, Option
         SweepMode::Grid => {
             if sweep.samples.is_some() || sweep.seed.is_some() {
                 return Err(
-                    Failure::usage("a grid has every combination, and draws none")
-                        .hint("to draw some of them, add --sweep-mode random"),
+                    Failure::usage("--samples and --seed do not apply to a grid sweep")
+                        .hint("add --sweep-mode random to sample from the grid"),
                 );
             }
             (grid(&sweep.parameters)?, None)
@@ -129,7 +130,7 @@ pub fn request(sweep: &Sweep, default_seed: u64) -> Result<(SweepRequest, Option
                 .samples
                 .filter(|samples| (1..=MAX_SWEEP_RUNS).contains(&u64::from(*samples)))
                 .ok_or_else(|| {
-                    Failure::usage("a random sweep wants to know how many to draw")
+                    Failure::usage("a random sweep requires a valid --samples count")
                         .allowed(format!("--samples 1 to {MAX_SWEEP_RUNS}"))
                         .hint("--sweep-mode random --samples 20")
                 })?;
@@ -154,10 +155,10 @@ fn grid(parameters: &[(String, SearchSpace)]) -> Result<ParameterSets, Failure> 
             SearchSpace::IntegerRange(first, last) => last.abs_diff(*first).saturating_add(1),
             SearchSpace::FloatRange(..) => {
                 return Err(Failure::usage(format!(
-                    "{name} is a range of decimals, which has no grid"
+                    "{name} is a float range, which a grid sweep does not support"
                 ))
-                .allowed(format!("listed values, as in --sweep {name}=0.1,0.01"))
-                .hint("or draw from it: --sweep-mode random --samples 20"));
+                .allowed(format!("a list of values, such as --sweep {name}=0.1,0.01"))
+                .hint("to sample from the range: --sweep-mode random --samples 20"));
             }
         };
         count = count.saturating_mul(value_count);
@@ -165,7 +166,7 @@ fn grid(parameters: &[(String, SearchSpace)]) -> Result<ParameterSets, Failure> 
     if count > MAX_SWEEP_RUNS {
         return Err(Failure::usage(format!("the grid has {count} combinations"))
             .allowed(format!("at most {MAX_SWEEP_RUNS}"))
-            .hint("draw some of them: --sweep-mode random --samples 100"));
+            .hint("sample a subset: --sweep-mode random --samples 100"));
     }
     let mut sets: ParameterSets = vec![BTreeMap::new()];
     for (name, values) in parameters {
@@ -257,7 +258,7 @@ mod tests {
         Sweep {
             parameters: texts
                 .iter()
-                .map(|text| parse(text).expect("a sweep"))
+                .map(|text| parse(text).expect("valid sweep"))
                 .collect(),
             mode: Some(mode),
             ..Sweep::default()
@@ -326,17 +327,17 @@ mod tests {
             SweepMode::Random,
         );
         random.samples = Some(500);
-        let (first, seed) = request(&random, 41).expect("a sweep");
+        let (first, seed) = request(&random, 41).expect("valid sweep");
         assert_eq!(seed, Some(41));
         random.seed = Some(41);
-        assert_eq!(request(&random, 99).expect("a sweep").0, first);
+        assert_eq!(request(&random, 99).expect("valid sweep").0, first);
         random.seed = Some(42);
-        assert_ne!(request(&random, 99).expect("a sweep").0, first);
+        assert_ne!(request(&random, 99).expect("valid sweep").0, first);
         let mut below_a_hundredth = 0;
         for set in &first.parameters {
             let lr = set["lr"].as_f64().expect("a number");
             assert!((0.0001..=0.1).contains(&lr), "{lr}");
-            assert!((2..=6).contains(&set["depth"].as_i64().expect("whole")));
+            assert!((2..=6).contains(&set["depth"].as_i64().expect("integer value")));
             assert!(["a", "b"].contains(&set["kind"].as_str().expect("text")));
             below_a_hundredth += u32::from(lr < 0.01);
         }
@@ -355,7 +356,10 @@ mod tests {
                 seed,
                 ..sweep(texts, mode)
             };
-            request(&args, 1).expect_err("no sweep").body.message
+            request(&args, 1)
+                .expect_err("sweep should be rejected")
+                .body
+                .message
         };
         for (actual, message) in [
             (
@@ -373,19 +377,19 @@ mod tests {
             ),
             (
                 error_for(&["a=0.1..0.2"], SweepMode::Grid, None, None),
-                "a is a range of decimals, which has no grid",
+                "a is a float range, which a grid sweep does not support",
             ),
             (
                 error_for(&["a=1,2"], SweepMode::Grid, Some(3), None),
-                "a grid has every combination, and draws none",
+                "--samples and --seed do not apply to a grid sweep",
             ),
             (
                 error_for(&["a=1,2"], SweepMode::Random, None, None),
-                "a random sweep wants to know how many to draw",
+                "a random sweep requires a valid --samples count",
             ),
             (
                 error_for(&["a=1,2"], SweepMode::Random, Some(1_000_000), None),
-                "a random sweep wants to know how many to draw",
+                "a random sweep requires a valid --samples count",
             ),
         ] {
             assert_eq!(actual, message);

@@ -12,13 +12,13 @@ use platform_proto::http::{AdoptionReport, ReportWithGaps};
 
 const EXAMPLES: &str = "\
 Examples:
-  # the last 7 days, beside the 7 before
+  # the last 7 days, compared with the previous 7
   platform adoption
 
   platform adoption --since 2026-11-01 --until 2026-12-01 --format csv \\
       > november.csv
 
-  # the five figures of last week
+  # last week's five adoption metrics
   platform adoption report";
 
 /// `platform adoption`.

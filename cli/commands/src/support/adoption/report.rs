@@ -72,7 +72,7 @@ pub async fn run(client: &Client, printer: &Printer, args: Report) -> Outcome {
             printer.result(&report, |_| csv(&report))?;
             if report.incomplete {
                 printer.note(
-                    "warning: the database lacks records of this time, so the figures may be wrong",
+                    "warning: the database is missing records for this period, so the figures may be wrong",
                 );
             }
         }

@@ -59,7 +59,7 @@ pub struct PeopleFile {
 pub fn read(path: &Path) -> Result<PeopleFile, Failure> {
     let bytes = path.metadata().map_err(on_path("read", path))?.len();
     let parsed = match bytes > MAX_FILE_BYTES {
-        true => Err(Failure::usage(format!("it has {bytes} bytes"))
+        true => Err(Failure::usage(format!("file is too large ({bytes} bytes)"))
             .allowed(format!("at most {} MiB", MAX_FILE_BYTES >> 20))),
         false => parse(&read_text(path)?),
     };
@@ -107,8 +107,9 @@ fn find_header(text: &str) -> Option<(u8, usize)> {
 fn parse(text: &str) -> Result<PeopleFile, Failure> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let no_header = || {
-        Failure::usage("no heading has the column user or email")
-            .allowed("CSV with columns of: user, name, email, team, os_users, joined, left")
+        Failure::usage("no header row with a user or email column found").allowed(
+            "CSV with any of these columns: user, name, email, team, os_users, joined, left",
+        )
     };
     let (separator, index) = find_header(&text).ok_or_else(no_header)?;
     let mut rows = rows(&text, separator).skip(index);
@@ -124,7 +125,7 @@ fn parse(text: &str) -> Result<PeopleFile, Failure> {
             Some(None) => {}
             Some(Some(other)) => {
                 let message = format!(
-                    "the columns {:?} and {title:?} mean the same",
+                    "columns {:?} and {title:?} map to the same field",
                     &header[other]
                 );
                 return Err(Failure::usage(message).hint("rename or remove one of them"));
@@ -138,17 +139,17 @@ fn parse(text: &str) -> Result<PeopleFile, Failure> {
         match people.get(&person.user) {
             Some((first, known)) if *known != person => {
                 let message = format!(
-                    "lines {first} and {line} say different things about {}",
+                    "lines {first} and {line} have conflicting data for {}",
                     person.user
                 );
                 return Err(Failure::usage(message)
-                    .hint("give each person one row, and a user name of their own"));
+                    .hint("use one row and a unique user name for each person"));
             }
             _ => people.insert(person.user.clone(), (line, person)),
         };
     }
     if people.is_empty() {
-        return Err(Failure::usage("there is nobody below the heading"));
+        return Err(Failure::usage("no rows found below the header"));
     }
     let people = people.into_values().map(|(_, person)| person).collect();
     Ok(PeopleFile { people, ignored })
@@ -160,19 +161,17 @@ fn parse_person(
     width: usize,
 ) -> Result<PersonRow, Failure> {
     if row.iter().skip(width).any(|cell| !cell.is_empty()) {
-        return Err(
-            Failure::usage(format!("the row has more cells than the heading's {width}"))
-                .hint("put quotes around a cell that contains the separator"),
-        );
+        return Err(Failure::usage(format!(
+            "the row has more cells than the header, which has {width}"
+        ))
+        .hint("put quotes around a cell that contains the separator"));
     }
     // A quote that is never closed would take all rows below it into one cell.
     if columns
         .values()
         .any(|position| row.get(*position).is_some_and(|cell| cell.contains('\n')))
     {
-        return Err(
-            Failure::usage("a cell has several lines").hint("look for a quote that is not closed")
-        );
+        return Err(Failure::usage("a cell has several lines").hint("check for an unclosed quote"));
     }
     let cell = |column| {
         columns
@@ -211,7 +210,7 @@ fn parse_date(text: &str) -> Result<String, Failure> {
     let date = dates.find(|date| date.year() >= 1900);
     date.map(|date| date.to_string()).ok_or_else(|| {
         Failure::usage(format!(
-            "{text:?} is not a date, or its order of day and month is not certain"
+            "{text:?} is not a date, or the order of day and month is ambiguous"
         ))
         .allowed("2026-11-02, 2026/11/02 or 02.11.2026")
     })
@@ -256,9 +255,9 @@ mod tests {
     #[test]
     fn rejects_ambiguous_input_with_line_number() {
         for (text, message) in [
-            ("eng-01\neng-02\n", "no heading"),
-            ("user\n\n", "nobody below"),
-            ("user,login\na,b\n", "mean the same"),
+            ("eng-01\neng-02\n", "no header row"),
+            ("user\n\n", "no rows found below"),
+            ("user,login\na,b\n", "map to the same field"),
             (
                 "user,joined\na,01/02/2026\n",
                 "line 2: \"01/02/2026\" is not a date",

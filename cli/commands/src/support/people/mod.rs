@@ -12,16 +12,16 @@ use platform_proto::http::{
 use std::path::PathBuf;
 
 const IMPORT_HELP: &str = "\
-The file is CSV with a heading. It needs the column user or email; the others are optional:
+The file is CSV with a header row. It needs the column user or email; the others are optional:
   user,name,email,team,os_users,joined,left
   eng-07,,eng-07@example.com,search,e07 eng07,2026-03-02,
 
-The first import counts for past weeks too. Later ones take effect from now on.
+The first import also applies to past weeks. Later ones take effect from now on.
 
 Examples:
   platform people import people.csv
 
-  # see who would stop counting
+  # preview who would no longer be counted
   platform people import people.csv --replace --dry-run";
 
 /// `platform people`.
@@ -66,7 +66,7 @@ pub struct Import {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  # somebody leaves: see what would end, then end it
+  # offboard a user: preview first, then revoke
   platform people remove lea --revoke-access --dry-run
   platform people remove lea --revoke-access
 
@@ -158,7 +158,7 @@ async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outc
 
 async fn remove(client: &Client, printer: &Printer, args: Remove) -> Outcome {
     let hint = format!(
-        "their access is unchanged; end it with: platform people remove {} --revoke-access",
+        "their access is unchanged; revoke it with: platform people remove {} --revoke-access",
         args.user
     );
     let (person, message) = match remove_entry(client, &args).await {
@@ -187,7 +187,7 @@ async fn remove_entry(client: &Client, args: &Remove) -> Result<(PersonView, Str
         (true, true) => "would be erased from the directory; nothing was changed",
         (true, false) => "is erased from the directory",
         (false, true) => "would stop counting as an engineer; nothing was changed",
-        (false, false) => "no longer counts as an engineer; past weeks stay as they were",
+        (false, false) => "no longer counts as an engineer; past weeks are unchanged",
     };
     Ok((person, format!("{} {message}", args.user)))
 }

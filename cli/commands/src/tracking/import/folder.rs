@@ -45,7 +45,7 @@ pub fn scan(folder: &Path) -> Result<Vec<ModelFile>, Failure> {
     walker.standard_filters(false).follow_links(true);
     for entry in walker.filter_entry(is_included).build() {
         let entry =
-            entry.map_err(|error| Failure::error(format!("cannot read the folder: {error}")))?;
+            entry.map_err(|error| Failure::error(format!("failed to read the folder: {error}")))?;
         let path = entry.path().strip_prefix(&root).unwrap_or(entry.path());
         if entry.path_is_symlink() {
             check_symlink(&root, entry.path(), path)?;
@@ -58,17 +58,17 @@ pub fn scan(folder: &Path) -> Result<Vec<ModelFile>, Failure> {
         if !has_type(std::fs::FileType::is_file) {
             return Err(
                 Failure::usage(format!("{path:?} is neither a file nor a folder"))
-                    .hint("take it out of the folder"),
+                    .hint("remove it from the folder"),
             );
         }
         files.push(inspect_file(entry.path(), path)?);
         if files.len() > MAX_FILES {
             return Err(Failure::usage(format!(
-                "{} holds more than {MAX_FILES} files",
+                "{} contains more than {MAX_FILES} files",
                 folder.display()
             ))
             .allowed(format!("{MAX_FILES} files"))
-            .hint("name the folder of the model alone, without the data that it was trained on"));
+            .hint("pass a folder that contains only the model, without training data"));
         }
     }
     files.sort_by(|a, b| a.info.path.cmp(&b.info.path));
@@ -82,28 +82,28 @@ fn check_symlink(root: &Path, link: &Path, path: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "{path:?} is a link that leaves the folder, to {}",
+        "{path:?} is a symlink to {}, which is outside the folder",
         target.display()
     ))
-    .hint("copy the folder with what its links point to: cp -rL FOLDER COPY"))
+    .hint("copy the folder with symlinks resolved: cp -rL FOLDER COPY"))
 }
 
 fn inspect_file(disk_path: &Path, path: &Path) -> Result<ModelFile, Failure> {
     let invalid_name = |reason: String| Failure::usage(reason).hint("rename it");
     let text = path
         .to_str()
-        .ok_or_else(|| invalid_name(format!("the name {path:?} is not UTF-8")))?;
+        .ok_or_else(|| invalid_name(format!("file name {path:?} is not UTF-8")))?;
     platform_spec::check_path(text).map_err(invalid_name)?;
     let mut file = File::open(disk_path).map_err(on_path("read", disk_path))?;
     let size_bytes = file.metadata().map_err(on_path("read", disk_path))?.len();
     if size_bytes > platform_spec::MAX_BLOB_BYTES {
         return Err(
-            Failure::usage(format!("{path:?} has {}", bytes(size_bytes)))
+            Failure::usage(format!("{path:?} is too large ({})", bytes(size_bytes)))
                 .allowed(format!(
                     "files of up to {}",
                     bytes(platform_spec::MAX_BLOB_BYTES)
                 ))
-                .hint("save the model in several files: frameworks call them shards"),
+                .hint("save the model in several shards"),
         );
     }
     let content: Content =
@@ -126,7 +126,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     fn paths(folder: &Path) -> Vec<String> {
-        let files = scan(folder).expect("it is listed");
+        let files = scan(folder).expect("scan should succeed");
         files.into_iter().map(|file| file.info.path).collect()
     }
 
@@ -162,13 +162,8 @@ mod tests {
         for target in [outside.path().join("secret"), outside.path().to_owned()] {
             let link = folder.path().join("leaves");
             symlink(target, &link).unwrap();
-            let error = scan(folder.path()).expect_err("it leaves");
-            assert!(
-                error
-                    .body
-                    .message
-                    .contains("\"leaves\" is a link that leaves")
-            );
+            let error = scan(folder.path()).expect_err("external symlink should be rejected");
+            assert!(error.body.message.contains("\"leaves\" is a symlink to"));
             fs::remove_file(link).unwrap();
         }
     }
@@ -177,7 +172,7 @@ mod tests {
     fn rejects_and_escapes_name_with_control_character() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("a\u{1b}[2Jb.pt"), "x").unwrap();
-        let error = scan(folder.path()).expect_err("it has an escape");
+        let error = scan(folder.path()).expect_err("control character should be rejected");
         assert!(!error.to_string().contains('\u{1b}'), "{error:?}");
         assert!(error.to_string().contains("control character"), "{error}");
     }

@@ -74,7 +74,7 @@ fn prepare(
     requested: Option<Framework>,
 ) -> Result<PreparedImport, Failure> {
     if !platform_spec::is_name(name) {
-        return Err(Failure::usage(format!("{name:?} is not a name of a model")).allowed(
+        return Err(Failure::usage(format!("invalid model name {name:?}")).allowed(
             "1 to 63 lower-case letters, digits, '-', '_' or '.', beginning with a letter or digit",
         ));
     }
@@ -102,19 +102,20 @@ fn prepare(
     if let Some(contents) = read(manifest::FILE)? {
         let Some(manifest) = manifest::parse_sdk_manifest(&contents) else {
             return Err(Failure::usage(
-                "the folder has a manifest.json that the SDK did not write, and its own would take its place",
+                "the folder has a manifest.json that the SDK did not write; the generated manifest would \
+                 replace it",
             )
-            .hint("give that file another name"));
+            .hint("rename that file"));
         };
         let framework = string_field(&manifest, "framework").unwrap_or_default();
         if let Some(requested) = requested.filter(|requested| requested.name() != framework) {
             return Err(Failure::usage(format!(
-                "the SDK saved this as a model of {framework}, not of {}",
+                "the SDK saved this model with framework {framework}, not {}",
                 requested.name()
             ))
-            .hint("leave --framework out"));
+            .hint("omit --framework"));
         }
-        let summary = summary(&manifest, "the SDK saved it, with a manifest");
+        let summary = summary(&manifest, "found a manifest written by the SDK");
         return Ok(PreparedImport {
             name: name.to_owned(),
             files,
@@ -174,8 +175,9 @@ async fn import(client: Option<&Client>, printer: &Printer, prepared: PreparedIm
             created_us: amounts::now_us(),
         };
         let manifest = manifest::with_registration(manifest, &registration);
-        let bytes = serde_json::to_vec_pretty(&manifest)
-            .map_err(|error| Failure::error(format!("cannot write the manifest: {error}")))?;
+        let bytes = serde_json::to_vec_pretty(&manifest).map_err(|error| {
+            Failure::error(format!("failed to serialise the manifest: {error}"))
+        })?;
         let hashed = hash_files(printer, files)?;
         let manifest_artifact = Artifact {
             path: manifest::FILE.to_owned(),
@@ -230,7 +232,7 @@ fn hash_files(
     files: Vec<ModelFile>,
 ) -> Result<Vec<(PathBuf, Artifact)>, Failure> {
     let total = files.iter().map(|file| file.info.size_bytes).sum();
-    let bar = printer.byte_bar(total, "reading");
+    let bar = printer.byte_bar(total, "hashing");
     let mut hashed = Vec::new();
     for file in files
         .into_iter()
@@ -264,7 +266,7 @@ async fn upload_missing(
         }
     }
     let total = missing.iter().map(|(_, file)| file.size_bytes).sum();
-    let bar = printer.byte_bar(total, "sending");
+    let bar = printer.byte_bar(total, "uploading");
     for (disk_path, file) in missing {
         let (progress_bar, offset) = (bar.clone(), bar.position());
         let payload = Payload::File {
@@ -300,12 +302,12 @@ fn build_journal(
     let lines: String = records.iter().map(|record| format!("{record}\n")).collect();
     if lines.len() > MAX_JOURNAL_BYTES {
         return Err(Failure::usage(format!(
-            "the names of {} files and the manifest have {}",
+            "the list of {} files and the manifest are too large ({})",
             files.len(),
             amounts::bytes(lines.len() as u64)
         ))
         .allowed(amounts::bytes(MAX_JOURNAL_BYTES as u64))
-        .hint("name the folder of the model alone"));
+        .hint("pass a folder that contains only the model"));
     }
     Ok(lines)
 }
@@ -330,7 +332,7 @@ async fn send_journal(
         Some((Some(version), _)) => Ok(version),
         Some((None, Some(error))) => Err(Failure::error(error)),
         _ => Err(
-            Failure::error("the platform took the model and named no version")
+            Failure::error("the server accepted the model but returned no version")
                 .hint(format!("platform models show {}", registration.name)),
         ),
     }
@@ -342,7 +344,7 @@ fn new_local_run_id() -> Result<String, Failure> {
     const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
     let mut random = [0; 16];
     getrandom::fill(&mut random[6..])
-        .map_err(|error| Failure::error(format!("no randomness from the system: {error}")))?;
+        .map_err(|error| Failure::error(format!("failed to get random bytes: {error}")))?;
     let number = u128::from_be_bytes(random) | u128::from(amounts::now_us() / 1_000) << 80;
     let digit = |position: u32| char::from(DIGITS[(number >> (5 * position)) as usize & 31]);
     Ok(format!(
@@ -354,6 +356,6 @@ fn new_local_run_id() -> Result<String, Failure> {
 /// A framework, by any of its names.
 pub fn framework(text: &str) -> Result<Framework, Failure> {
     Framework::parse(&text.to_ascii_lowercase()).ok_or_else(|| {
-        Failure::usage(format!("`{text}` is not a framework")).allowed(Framework::names())
+        Failure::usage(format!("unknown framework `{text}`")).allowed(Framework::names())
     })
 }

@@ -17,11 +17,11 @@ pub fn read(text: &str) -> Result<Vec<String>, Failure> {
             continue;
         }
         if let Some(reason) = local_reference(line) {
-            return Err(
-                Failure::usage(format!("requirements.txt says {line:?}, which {reason}"))
-                    .allowed("packages of an index, as in scikit-learn==1.5.2")
-                    .hint("write down what it stands for: pip freeze > requirements.txt"),
-            );
+            return Err(Failure::usage(format!(
+                "requirements.txt contains {line:?}, which {reason}"
+            ))
+            .allowed("packages from an index, such as scikit-learn==1.5.2")
+            .hint("list the packages explicitly: pip freeze > requirements.txt"));
         }
         lines.push(line.to_owned());
     }
@@ -31,10 +31,10 @@ pub fn read(text: &str) -> Result<Vec<String>, Failure> {
 fn local_reference(line: &str) -> Option<&'static str> {
     let option = line.split([' ', '=']).next().unwrap_or_default();
     match option {
-        "-r" | "--requirement" | "-c" | "--constraint" => Some("names another file"),
-        "-e" | "--editable" => Some("names a folder of this machine"),
+        "-r" | "--requirement" | "-c" | "--constraint" => Some("refers to another file"),
+        "-e" | "--editable" => Some("refers to a local folder"),
         _ if line.starts_with(['.', '/']) || line.contains("file:") => {
-            Some("names a file of this machine")
+            Some("refers to a local file")
         }
         _ => None,
     }

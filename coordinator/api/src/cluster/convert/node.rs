@@ -29,11 +29,11 @@ pub fn node_view(node: &Node, seen: Option<&NodeTelemetry>) -> NodeView {
     // An operator's word outlives the loss, and must not hide it.
     let lost_reason = if node.is_lost() {
         Some(format!(
-            "not heard past its lease{}",
+            "no heartbeat within its lease{}",
             unsent_data_suffix(node)
         ))
     } else if node.is_unheard {
-        Some("not heard since the cluster was restored".to_owned())
+        Some("no heartbeat since the cluster was restored".to_owned())
     } else {
         None
     };
@@ -148,7 +148,7 @@ mod tests {
             node.condition = condition;
             for (lost_us, expected) in [
                 (None, "new driver"),
-                (Some(1), "new driver; not heard past its lease"),
+                (Some(1), "new driver; no heartbeat within its lease"),
             ] {
                 node.lost_us = lost_us;
                 assert_eq!(node_view(&node, None).reason.as_deref(), Some(expected));

@@ -72,7 +72,7 @@ pub fn preempted_view(state: &State, preemption: Preemption) -> PreemptedView {
 /// The order of a pool, as clients write it.
 pub fn parse_pool_order(text: &str) -> Result<PoolOrder, ApiError> {
     PoolOrder::parse(text).ok_or_else(|| {
-        ApiError::invalid(format!("order {text:?} is not one of a pool"))
+        ApiError::invalid(format!("invalid pool order {text:?}"))
             .allowed(PoolOrder::ALL.map(|(_, name)| name).join(", "))
     })
 }

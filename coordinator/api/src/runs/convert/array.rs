@@ -42,9 +42,9 @@ pub fn array_request(
                 })
                 .collect::<Result<_, ApiError>>()?,
         })),
-        (Some(_), Some(_)) => Err(ApiError::invalid("both an array and a sweep are asked for")
+        (Some(_), Some(_)) => Err(ApiError::invalid("an array and a sweep cannot be combined")
             .allowed("one of --array INDEXES and --sweep NAME=VALUES")
-            .hint("a sweep is an array: its elements are counted from 0")),
+            .hint("a sweep is already an array, indexed from 0")),
     }
 }
 

@@ -107,7 +107,7 @@ fn parse_outcome(text: &str) -> Result<RunOutcome, ApiError> {
     .into_iter()
     .find(|outcome| outcome_name(outcome) == text)
     .ok_or_else(|| {
-        ApiError::invalid(format!("outcome {text:?} is not known"))
+        ApiError::invalid(format!("unknown outcome {text:?}"))
             .allowed("succeeded, failed, cancelled")
     })
 }

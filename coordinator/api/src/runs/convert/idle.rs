@@ -22,7 +22,7 @@ pub fn idle_warning(state: &State, run: &Run, now_us: u64) -> Option<String> {
     let idle = state.idleness(run)?;
     idle.warned_us?;
     let mut message = format!(
-        "its GPUs idle since {}, which has cost {} until now",
+        "GPUs idle since {}, costing {} so far",
         utc_text(idle.since_us),
         format_money(
             state.idle_cost_micro(run, now_us.max(idle.since_us)),
@@ -41,7 +41,7 @@ pub fn idle_warning(state: &State, run: &Run, now_us: u64) -> Option<String> {
             justification.reason
         )),
         (None, Some(at_us)) => message.push_str(&format!(
-            "; stopped at {} unless they are used or it is justified",
+            "; will be stopped at {} unless it uses them or is justified",
             utc_text(at_us)
         )),
         (None, None) => {}

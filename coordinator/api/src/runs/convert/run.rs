@@ -96,7 +96,7 @@ pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
     match &run.phase {
         RunPhase::Queued if state.is_held(run) => run.describe_hold(now_us),
         RunPhase::Held => Some(match (&run.element, run.spec.after.as_slice()) {
-            (Some(element), []) => format!("waits for its turn in {}", element.array),
+            (Some(element), []) => format!("waiting for a free slot in {}", element.array),
             (_, after) => {
                 let after: Vec<String> = after.iter().map(ToString::to_string).collect();
                 format!("follows {}", after.join(", "))
@@ -105,12 +105,14 @@ pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
         RunPhase::Queued => run
             .last_attempt()
             .and_then(|attempt| attempt.end.as_ref())
-            .map(|end| format!("waits again: {}", end.describe()))
+            .map(|end| format!("requeued: {}", end.describe()))
             .or_else(|| explain_missing_nodes(state, run)),
         RunPhase::Active => state
             .lost_nodes_of(run)
             .next()
-            .map(|node| format!("node {node} is not heard; the run was told to go on there"))
+            .map(|node| {
+                format!("node {node} is unreachable; the run is configured to keep running there")
+            })
             .or_else(|| {
                 let members = &run.last_attempt()?.members;
                 members.iter().find_map(|rank| rank.detail.clone())

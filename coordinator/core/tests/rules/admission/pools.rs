@@ -31,31 +31,31 @@ fn admit(world: &World, spec: WorkloadSpec) -> Result<(Vec<String>, Vec<String>)
 #[test]
 fn rejects_unknown_duplicate_or_too_many_pools() {
     let world = world();
-    let rejection = admit(&world, in_pools(&["a100", "t5"], gpus(1))).expect_err("a typo");
+    let rejection = admit(&world, in_pools(&["a100", "t5"], gpus(1))).expect_err("unknown pool");
     assert_eq!(rejection.kind, RejectionKind::NotFound);
     assert_eq!(rejection.message, "pool \"t5\" does not exist");
     assert_eq!(rejection.allowed.as_deref(), Some("a100, cpu, default, t4"));
-    let rejection = admit(&world, in_pools(&["t4", "a100", "t4"], gpus(1))).expect_err("twice");
-    assert_eq!(rejection.message, "pool t4 is named twice");
+    let rejection = admit(&world, in_pools(&["t4", "a100", "t4"], gpus(1))).expect_err("duplicate");
+    assert_eq!(rejection.message, "pool t4 is listed twice");
     let many: Vec<&str> = ["a100", "t4", "cpu"].into_iter().cycle().take(9).collect();
-    let rejection = admit(&world, in_pools(&many, gpus(1))).expect_err("many");
-    assert_eq!(rejection.message, "9 pools are named");
+    let rejection = admit(&world, in_pools(&many, gpus(1))).expect_err("too many pools");
+    assert_eq!(rejection.message, "too many pools: 9");
 }
 
 #[test]
 fn skips_unsuitable_pool_with_warning() {
     let world = world();
     let (pools, warnings) =
-        admit(&world, in_pools(&["t4", "a100", "cpu"], gpus(4))).expect("one will do");
+        admit(&world, in_pools(&["t4", "a100", "cpu"], gpus(4))).expect("one pool fits");
     assert_eq!(pools, ["a100"]);
     assert_eq!(
         warnings,
         [
-            "pool t4 is left out, for the run could never start there: 4 GPUs on one node are asked for, and the largest node of pool t4 has 2 that match",
-            "pool cpu is left out, for the run could never start there: pool cpu has no GPUs",
+            "pool t4 is skipped because the run could never start there: 4 GPUs on one node are asked for, and the largest node of pool t4 has 2 that match",
+            "pool cpu is skipped because the run could never start there: pool cpu has no GPUs",
         ]
     );
-    let rejection = admit(&world, in_pools(&["t4", "a100"], gpus(8))).expect_err("none will");
+    let rejection = admit(&world, in_pools(&["t4", "a100"], gpus(8))).expect_err("no pool fits");
     assert!(rejection.message.contains("pool t4"), "{rejection:?}");
 }
 
@@ -67,7 +67,7 @@ fn defaults_are_valid_in_every_fallback_pool() {
     assert_eq!(resolved.gpus, Some(1));
     assert_eq!(resolved.fallback_pools, [pool_name("a100")]);
     let run = world.submit(in_pools(&["cpu", "t4"], spec()));
-    assert_eq!(world.run(run).spec.gpus, Some(0), "as in the first");
+    assert_eq!(world.run(run).spec.gpus, Some(0), "first pool's default");
     // A cap above what one pool's devices have, and below what another's do.
     world.set_policy(|policy| policy.gpu_memory_caps_mib = [("bert".to_owned(), 20_000)].into());
     for pools in [["a100", "t4"], ["t4", "a100"]] {
@@ -92,13 +92,13 @@ fn placement_uses_exactly_one_requested_pool() {
     let elsewhere = world.try_place(placement(run, 1, &[("small", &[0])]));
     assert_eq!(
         elsewhere,
-        Err("node small does not take runs of pool a100".to_owned())
+        Err("node small is not ready or not in pool a100".to_owned())
     );
     let pair = world.submit(in_pools(&["t4", "a100"], gang(2)));
     let across = world.try_place(placement(pair, 1, &[("big", &[0]), ("small", &[0])]));
     assert_eq!(
         across,
-        Err("node small does not take runs of pool a100".to_owned())
+        Err("node small is not ready or not in pool a100".to_owned())
     );
     world.place_on(pair, &[("big", &[0]), ("bigger", &[0])]);
     assert_eq!(world.run(pair).last_pool(), Some(&pool_name("a100")));
@@ -109,9 +109,9 @@ fn legacy_attempt_without_pool_uses_primary_pool() {
     let mut world = world();
     let run = world.submit(in_pools(&["a100"], gpus(1)));
     world.place_on(run, &[("big", &[0])]);
-    let stored = rmp_serde::to_vec_named(world.attempt(run)).expect("an attempt encodes");
+    let stored = rmp_serde::to_vec_named(world.attempt(run)).expect("encode attempt");
     let names_a_pool = stored.windows(4).any(|bytes| bytes == b"pool");
-    assert!(!names_a_pool, "as it was written then");
-    let read: Attempt = rmp_serde::from_slice(&stored).expect("and decodes");
+    assert!(!names_a_pool, "the legacy encoding has no pool field");
+    let read: Attempt = rmp_serde::from_slice(&stored).expect("decode attempt");
     assert_eq!(world.run(run).pool_of(&read), Some(&pool_name("a100")));
 }

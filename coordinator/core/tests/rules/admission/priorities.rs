@@ -28,7 +28,7 @@ fn submit_as(role: Role, tenant: &str, spec: WorkloadSpec) -> Command {
             ..spec
         }),
         tenant: tenant_name("default"),
-        user: UserName::new("ana").expect("a good name"),
+        user: UserName::new("ana").expect("valid name"),
         role: Some(role),
     })
 }
@@ -181,7 +181,7 @@ fn restricted_class_is_enforced_by_name_and_number() {
                         .allowed
                         .as_ref()
                         .is_some_and(|allowed| allowed.contains("normal (0)")),
-                    "what is open is named: {rejection:?}"
+                    "should list the permitted classes: {rejection:?}"
                 );
                 assert!(rejection.hint.is_some(), "{rejection:?}");
             }
@@ -195,9 +195,9 @@ fn priority_restrictions_apply_to_arrays() {
     let array = |class: &str| {
         Command::SubmitArray(commands::SubmitArray {
             spec: Box::new(prioritized(Some(class), 0)),
-            request: Box::new("0-3".parse().expect("an array")),
+            request: Box::new("0-3".parse().expect("valid array")),
             tenant: tenant_name("default"),
-            user: UserName::new("ana").expect("a good name"),
+            user: UserName::new("ana").expect("valid name"),
             role: Some(Role::Member),
         })
     };
@@ -405,10 +405,10 @@ fn legacy_submit_without_role_keeps_its_priority() {
     let old = rmp_serde::to_vec_named(&OldCommand::Submit {
         spec: Box::new(prioritized(None, 100)),
         tenant: tenant_name("default"),
-        user: UserName::new("ana").expect("a good name"),
+        user: UserName::new("ana").expect("valid name"),
     })
-    .expect("an old command encodes");
-    let command: Command = rmp_serde::from_slice(&old).expect("an old command reads");
+    .expect("encode legacy command");
+    let command: Command = rmp_serde::from_slice(&old).expect("decode legacy command");
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     assert!(matches!(
         world.accept(command).as_slice(),

@@ -26,7 +26,7 @@ fn rejection(change: impl FnOnce(&mut WorkloadSpec)) -> Rejection {
     let mut spec = spec();
     change(&mut spec);
     let rejection = world().reject(submit(spec));
-    let first = rejection.message.chars().next().expect("a message");
+    let first = rejection.message.chars().next().expect("non-empty message");
     assert!(
         !first.is_uppercase() || rejection.message.starts_with("GPU"),
         "{}",
@@ -77,19 +77,19 @@ fn malformed_spec_errors_name_the_invalid_value() {
         ),
         (|s| s.gpu_share_milli = Some(0), "0 thousandths"),
         (|s| s.gpu_share_milli = Some(1000), "1000 thousandths"),
-        (|s| s.nodes = 0, "0 nodes"),
-        (|s| s.nodes = u32::MAX, "4294967295 nodes"),
-        (|s| s.retries = 101, "101 retries"),
+        (|s| s.nodes = 0, "node count: 0"),
+        (|s| s.nodes = u32::MAX, "node count: 4294967295"),
+        (|s| s.retries = 101, "retry count: 101"),
         (|s| s.priority = 101, "priority 101"),
         (|s| s.priority = i32::MIN, "priority -2147483648"),
         (|s| s.time_limit_ms = Some(0), "time limit of 0"),
-        (|s| s.warning = Some(warning(1_000)), "and no time limit"),
+        (|s| s.warning = Some(warning(1_000)), "has no time limit"),
         (
             |s| (s.time_limit_ms, s.warning) = (Some(60_000), Some(warning(60_000))),
-            "a warning 60 s before a time limit of 60 s",
+            "warning time: 60 s before a time limit of 60 s",
         ),
         (|s| s.start_deadline_ms = Some(0), "start deadline of 0"),
-        (|s| s.gpu_memory_mib = Some(0), "cap of 0"),
+        (|s| s.gpu_memory_mib = Some(0), "cap: 0"),
         (|s| s.source_sha256 = Some("A".repeat(64)), "not a SHA-256"),
         (
             |s| s.source_sha256 = Some("../etc".to_owned()),
@@ -488,7 +488,7 @@ fn admission_lists_defaulted_fields() {
     let context = world
         .state
         .admission_context(&tenant_name("default"))
-        .expect("the first tenant");
+        .expect("default tenant exists");
     let admitted = runs::resolve(context, spec()).expect("admitted");
     assert_eq!(admitted.defaulted, ["pool", "gpus"]);
     assert!(admitted.warnings.is_empty());

@@ -153,7 +153,7 @@ fn default_image_applies_only_to_new_runs_without_image() {
     world.place_on(before, &[("node-1", &[0])]);
     world.report(before, 0, RankPhase::Running);
     world.end(before, 0, EndKind::Exited { code: 1 });
-    assert_eq!(world.run(before).phase, RunPhase::Queued, "it tries again");
+    assert_eq!(world.run(before).phase, RunPhase::Queued, "should retry");
     assert_eq!(image(&world, before), None);
     assert_eq!(world.state.replay_baseline(0).policy().default_image, None);
 }
@@ -166,7 +166,7 @@ fn replicas_ignore_default_image() {
     let rejection = world.reject(submit(spec()));
     assert!(rejection.message.contains("docker"), "{rejection:?}");
     let hint = rejection.hint.unwrap_or_default();
-    assert!(hint.contains("by the policy"), "{hint}");
+    assert!(hint.contains("the policy sets a default image"), "{hint}");
     world.accept(rollout::deploy(rollout::request(1)));
     rollout::validate(&mut world, 1, 0);
     rollout::start_replicas(&mut world);

@@ -49,7 +49,7 @@ fn requester_cannot_approve_directly_or_through_issued_tokens() {
     };
     world.accept(deploy(single_replica()));
     assert_eq!(phase(&world, 1), ReleasePhase::AwaitingApproval);
-    assert_eq!(release(&world, 1).validation, None, "nothing begins before");
+    assert_eq!(release(&world, 1).validation, None, "not approved yet");
     for (user, by) in [
         ("ana", "of-ana"),
         ("ana", "of-bob"),
@@ -77,12 +77,12 @@ fn requester_cannot_approve_directly_or_through_issued_tokens() {
         world
             .reject(approve)
             .message
-            .contains("not any more what was read")
+            .contains("has changed since you reviewed it")
     );
     world.accept(review(&world, "bob", "of-bob", true));
     assert_eq!(phase(&world, 1), ReleasePhase::Validating);
     let again = world.reject(review(&world, "bob", "of-bob", true));
-    assert!(again.message.contains("awaits nobody's approval"));
+    assert!(again.message.contains("is not awaiting approval"));
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn expired_or_denied_approval_blocks_release() {
     world.accept(deploy(unvalidated.clone()));
     let late = review(&world, "bob", "of-bob", true);
     world.now_us += 25 * 3_600 * 1_000_000;
-    assert!(world.reject(late).message.contains("in time"));
+    assert!(world.reject(late).message.contains("has expired"));
     world.accept(Command::StopServing(commands::StopServing {
         model: model("churn"),
         version: Some(1),
@@ -134,7 +134,7 @@ fn expired_or_denied_approval_blocks_release() {
     assert_eq!(
         phase(&world, 1),
         ReleasePhase::Starting,
-        "it is served untried"
+        "validation should be skipped"
     );
 }
 
@@ -157,11 +157,15 @@ fn promotion_from_staging_reapplies_production_guardrails() {
     }));
     finish_stopping(&mut world);
     world.accept(deploy(request(1)));
-    assert_eq!(release(&world, 1).replicas, 2, "production wants two");
+    assert_eq!(
+        release(&world, 1).replicas,
+        2,
+        "production needs two replicas"
+    );
     assert_eq!(
         phase(&world, 1),
         ReleasePhase::Staged,
-        "until then it waits"
+        "should stay staged until both replicas are ready"
     );
     start_replicas(&mut world);
     assert_eq!(phase(&world, 1), ReleasePhase::Serving);
@@ -181,12 +185,12 @@ fn promotion_from_staging_reapplies_production_guardrails() {
         token: "of-bob".to_owned(),
     }));
     start_replicas(&mut world);
-    assert_eq!(phase(&world, 2), ReleasePhase::Staged, "served untried");
+    assert_eq!(phase(&world, 2), ReleasePhase::Staged, "skips validation");
     world.accept(deploy(request(2)));
     assert_eq!(
         phase(&world, 2),
         ReleasePhase::AwaitingApproval,
-        "production is another thing to agree to"
+        "production should need a separate approval"
     );
     assert_eq!(weights(&world), [(1, 100)]);
 }

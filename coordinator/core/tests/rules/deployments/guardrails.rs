@@ -55,7 +55,7 @@ fn assert_guardrails(world: &World, case: &str) {
         if release.phase == ReleasePhase::AwaitingApproval {
             let stops = |run: &RunId| world.state.runs()[run].cancelled.is_some();
             let is_inactive = release.validation.is_none() && release.runs.iter().all(stops);
-            assert!(is_inactive, "{case}: nothing begins");
+            assert!(is_inactive, "{case}: release started before approval");
             continue;
         }
         let (spec, input) = (&release.spec, &release.spec.request);
@@ -98,18 +98,18 @@ fn guardrails_cannot_be_bypassed() {
             input.reason = Some(REASON.to_owned());
         }),
         ("no cost tag", |input| input.tags.clear()),
-        ("more than usual without a reason", |input| {
+        ("extra replicas without a reason", |input| {
             input.overrides.replicas = Some(3)
         }),
         ("a lax threshold without a reason", lax),
         ("one replica in production", |input| {
             input.overrides.replicas = Some(1)
         }),
-        ("more GPU memory than its model may have", |input| {
+        ("GPU memory above the model's cap", |input| {
             input.overrides.gpus = Some(2);
             input.reason = Some(REASON.to_owned());
         }),
-        ("served untried", |input| input.bypass_pipeline = true),
+        ("validation bypassed", |input| input.bypass_pipeline = true),
     ];
     for (rule, violate) in violations {
         let violating = |version| {
@@ -137,7 +137,7 @@ fn guardrails_cannot_be_bypassed() {
         let deployment = &world.state.deployments()[&model("churn")];
         assert!(
             !deployment.releases.contains_key(&3),
-            "{rule}: a replay does nothing new"
+            "{rule}: a reused idempotency key created a release"
         );
         // In place of what is staged.
         let staged = DeployRequest {

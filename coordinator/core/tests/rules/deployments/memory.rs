@@ -27,13 +27,13 @@ fn replicas_reserve_measured_memory_plus_margin() {
         assert_eq!(
             phase(&world, 1),
             ReleasePhase::Validating,
-            "nobody said yet"
+            "should wait for the memory measurement"
         );
         let (name, version, _) = world
             .state
             .releases_awaiting_measurement()
             .next()
-            .expect("it waits");
+            .expect("pending release");
         let report = |memory_mib| {
             Command::NoteMemory(commands::NoteMemory {
                 model: name.clone(),

@@ -82,7 +82,7 @@ pub fn start_replicas(world: &mut World) {
 
 /// The run that tries a version ends like this.
 pub fn validate(world: &mut World, version: u64, code: i32) {
-    let run = release(world, version).validation.expect("it is tried");
+    let run = release(world, version).validation.expect("validation run");
     world.plan_and_place();
     world.report(run, 0, RankPhase::Running);
     world.end(run, 0, EndKind::Exited { code });
@@ -124,7 +124,7 @@ fn first_version_is_validated_staged_then_gets_all_traffic() {
     assert_eq!(phase(&world, 1), ReleasePhase::Validating);
     assert!(
         release(&world, 1).runs.is_empty(),
-        "nobody is served by what was not tried"
+        "no replica should start before validation"
     );
     validate(&mut world, 1, 0);
     assert_eq!(phase(&world, 1), ReleasePhase::Starting);
@@ -153,7 +153,7 @@ fn first_version_is_validated_staged_then_gets_all_traffic() {
     assert_eq!(
         entries.count(),
         3,
-        "the audit tells of each step that nobody asked for"
+        "each automatic phase change should be audited"
     );
 }
 
@@ -173,7 +173,7 @@ fn release_stays_staged_until_promoted() {
     let replicas = release(&world, 1).runs.clone();
     world.accept(deploy(request(1)));
     assert_eq!(phase(&world, 1), ReleasePhase::Serving);
-    assert_eq!(release(&world, 1).runs, replicas, "the same replicas go on");
+    assert_eq!(release(&world, 1).runs, replicas, "replicas are reused");
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn canary_shifts_traffic_gradually_and_retires_old_version() {
     assert_eq!(
         weights(&world),
         [(1, 90), (2, 10)],
-        "a word on another part is stale"
+        "a verdict for a different canary percentage should be ignored"
     );
     world.accept(canary_verdict(2, 10, true));
     assert_eq!(weights(&world), [(1, 50), (2, 50)]);
@@ -252,7 +252,7 @@ fn rollback_switches_traffic_once_previous_version_is_ready() {
     world.accept(canary_verdict(2, 50, true));
     finish_stopping(&mut world);
     world.accept(roll_back());
-    assert_eq!(weights(&world), [(2, 100)], "until the old one is there");
+    assert_eq!(weights(&world), [(2, 100)], "v1 is not ready yet");
     start_replicas(&mut world);
     assert_eq!(weights(&world), [(1, 100)]);
     assert_eq!(phase(&world, 2), ReleasePhase::Retiring);
@@ -274,7 +274,7 @@ fn model_that_fails_validation_is_never_served() {
     assert_eq!(
         phase(&world, 1),
         ReleasePhase::Validating,
-        "it may be tried again"
+        "a failed version can be redeployed"
     );
 }
 
@@ -286,7 +286,7 @@ fn replaces_dead_replica_and_fails_crash_looping_release() {
     world.end(dead, 0, EndKind::Signaled { signal: 11 });
     assert_eq!(release(&world, 1).runs.len(), 2);
     assert!(!release(&world, 1).runs.contains(&dead));
-    assert_eq!(weights(&world), [(1, 100)], "the other one serves on");
+    assert_eq!(weights(&world), [(1, 100)], "one replica is still ready");
     start_replicas(&mut world);
 
     world.accept(deploy(request(2)));
@@ -337,7 +337,7 @@ fn drain_stops_replicas_only_after_replacements_are_ready() {
     assert_eq!(
         world.state.stopping_runs().count(),
         0,
-        "they serve until others do"
+        "replicas should keep serving until their replacements are ready"
     );
     start_replicas(&mut world);
     assert_eq!(world.state.stopping_runs().count(), leaving.len());
@@ -365,7 +365,7 @@ fn scaling_respects_policy_limits() {
         world
             .reject(scale(21, Some(REASON)))
             .message
-            .contains("no release may have more than 20")
+            .contains("the maximum is 20")
     );
     assert!(
         world
@@ -411,7 +411,7 @@ fn autoscaling_stays_between_requested_and_max_replicas() {
     start_replicas(&mut world);
     world.accept(autoscale(2, 0));
     finish_stopping(&mut world);
-    assert_eq!(release(&world, 2).runs.len(), 0, "a staged one may sleep");
+    assert_eq!(release(&world, 2).runs.len(), 0, "staging scales to zero");
     world.accept(deploy(request(2)));
     start_replicas(&mut world);
     assert_eq!(phase(&world, 2), ReleasePhase::Promoting);
@@ -430,7 +430,7 @@ fn drift_is_recorded_once_and_audited() {
         })
     };
     assert_ne!(world.accept(drift(&["income"])), []);
-    assert_eq!(world.accept(drift(&["income"])), [], "that is known");
+    assert_eq!(world.accept(drift(&["income"])), [], "duplicate report");
     assert!(release(&world, 1).drifted.contains("income"));
     assert_ne!(world.accept(drift(&[])), []);
     assert!(release(&world, 1).drifted.is_empty());
@@ -468,7 +468,7 @@ fn only_staged_releases_receive_shadow_traffic() {
     world.accept(shadow(2, 20));
     assert_eq!(release(&world, 2).shadow_percent, 20);
     world.accept(deploy(request(2)));
-    assert_eq!(release(&world, 2).shadow_percent, 0, "it has its own now");
+    assert_eq!(release(&world, 2).shadow_percent, 0, "reset by promotion");
 }
 
 #[test]
@@ -487,9 +487,9 @@ fn each_guardrail_rejects_with_explanation() {
     let more = |input: &mut ServingOverrides| input.replicas = Some(3);
     let cases = [
         (
-            "no reason passes the hard cap",
+            "above the hard cap despite a reason",
             with_reason(overrides(many), REASON),
-            "more than 20",
+            "the maximum is 20",
         ),
         (
             "beyond a default without a reason",
@@ -497,19 +497,19 @@ fn each_guardrail_rejects_with_explanation() {
             "wants a reason",
         ),
         (
-            "a word is no reason",
+            "one-word reason",
             with_reason(overrides(more), "needed"),
             "is no reason",
         ),
         (
-            "the example is nobody's reason",
+            "reason copied from the example",
             with_reason(overrides(more), EXAMPLE_REASON),
-            "the example's",
+            "copied from the example",
         ),
         (
             "no replica",
             overrides(|input| input.replicas = Some(0)),
-            "serve nothing",
+            "invalid replica count: 0",
         ),
         (
             "a laxer threshold",
@@ -523,7 +523,7 @@ fn each_guardrail_rejects_with_explanation() {
             "wants a reason",
         ),
         (
-            "a model that is not good enough",
+            "accuracy below the threshold",
             DeployRequest {
                 score: Some(Score {
                     metric: "accuracy".to_owned(),
@@ -547,7 +547,7 @@ fn each_guardrail_rejects_with_explanation() {
             "v1 misses every row of a class",
         ),
         (
-            "a model of which nothing is known",
+            "no score",
             DeployRequest {
                 score: None,
                 ..request(1)
@@ -555,7 +555,7 @@ fn each_guardrail_rejects_with_explanation() {
             "logged no accuracy",
         ),
         (
-            "no number is not good enough",
+            "NaN score",
             DeployRequest {
                 score: Some(Score {
                     metric: "accuracy".to_owned(),
@@ -606,7 +606,7 @@ fn rejects_reused_override_reason() {
     input.version = 2;
     let rejection = world.reject(deploy(input));
     assert!(
-        rejection.message.contains("the very same reason"),
+        rejection.message.contains("the same reason"),
         "{rejection:?}"
     );
 }
@@ -638,7 +638,7 @@ fn rejects_duplicate_or_cross_tenant_deployment() {
         world
             .reject(deploy(request(1)))
             .message
-            .contains("deployed already")
+            .contains("already deployed")
     );
     let foreign = Command::Deploy(commands::Deploy {
         request: Box::new(request(2)),

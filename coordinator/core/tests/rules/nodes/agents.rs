@@ -59,12 +59,7 @@ fn only_bound_agent_can_reconnect() {
         } else {
             let rejection = world.reject(bind(again.0, again.1));
             assert_eq!(rejection.kind, RejectionKind::Refused, "{case}");
-            assert!(
-                rejection
-                    .hint
-                    .expect("what to do")
-                    .contains("give-up node-1")
-            );
+            assert!(rejection.hint.expect("hint").contains("give-up node-1"));
         }
     }
 }

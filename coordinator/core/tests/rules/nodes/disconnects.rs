@@ -66,7 +66,10 @@ fn keep_policy_leaves_run_on_lost_node() {
     assert_eq!(world.run(run).phase, RunPhase::Active);
     assert_eq!(world.plan_and_place(), []);
     let (summary, hint) = explanation(&world, run);
-    assert!(summary.starts_with("node node-1 is not heard"), "{summary}");
+    assert!(
+        summary.starts_with("node node-1 is unreachable"),
+        "{summary}"
+    );
     assert!(hint.ends_with("platform nodes give-up node-1"), "{hint}");
     let node = node_name("node-1");
     assert_eq!(
@@ -75,11 +78,11 @@ fn keep_policy_leaves_run_on_lost_node() {
             silent_since_us: None
         })),
         [],
-        "once"
+        "losing a node twice should be a no-op"
     );
     // Heard again, it is the same attempt, and its end counts.
     reconnect(&mut world);
-    assert_eq!(explanation(&world, run).0, "it holds its devices");
+    assert_eq!(explanation(&world, run).0, "the run is active");
     world.end(run, 0, EndKind::Exited { code: 0 });
     assert!(world.run(run).is_ended());
 }
@@ -102,12 +105,12 @@ fn abandoning_node_requeues_runs_and_ignores_late_reports() {
     assert_eq!(rejection.kind, RejectionKind::Conflict);
     assert_eq!(
         rejection.message,
-        "node node-1 is not lost: its agent is heard"
+        "node node-1 is not lost: its agent still holds a lease"
     );
     lose(&mut world);
     let (node, late) = world.build_report(run, 0, RankPhase::Running);
     world.accept(give_up());
-    let audit = world.audit().pop().expect("an entry");
+    let audit = world.audit().pop().expect("audit entry");
     assert_eq!(
         (audit.action.as_str(), audit.subject.as_str()),
         ("node.give-up", "node-1")
@@ -123,11 +126,11 @@ fn wait_policy_restarts_run_in_place_on_reconnect() {
     let (mut world, run) = running(OnDisconnect::Wait { for_ms: HOUR_MS });
     lose(&mut world);
     assert_eq!(world.run(run).phase, RunPhase::Queued);
-    assert_eq!(world.plan_and_place(), [], "nowhere else");
+    assert_eq!(world.plan_and_place(), [], "should wait for its node");
     let (summary, hint) = explanation(&world, run);
     assert_eq!(
         summary,
-        "held: waits for node node-1 to be heard again, and starts elsewhere in 3600 s"
+        "held: waits for node node-1 to reconnect, or starts elsewhere in 3600 s"
     );
     assert!(hint.ends_with("platform nodes give-up node-1"));
     // Somebody stands in the line for the whole node: who was there comes first.
@@ -221,14 +224,14 @@ fn rejects_zero_disconnect_wait() {
 #[test]
 fn legacy_spec_defaults_to_fence_policy() {
     let (world, run) = running(OnDisconnect::Fence);
-    let spec = rmp_serde::to_vec_named(&*world.run(run).spec).expect("it encodes");
+    let spec = rmp_serde::to_vec_named(&*world.run(run).spec).expect("encode spec");
     let text = String::from_utf8_lossy(&spec).into_owned();
-    assert!(!text.contains("on_disconnect"), "the usual is not written");
-    let decoded: WorkloadSpec = rmp_serde::from_slice(&spec).expect("it decodes");
+    assert!(!text.contains("on_disconnect"), "the default is omitted");
+    let decoded: WorkloadSpec = rmp_serde::from_slice(&spec).expect("decode spec");
     assert_eq!(decoded.on_disconnect, OnDisconnect::Fence);
     for policy in [OnDisconnect::Keep, OnDisconnect::Wait { for_ms: HOUR_MS }] {
-        let spec = rmp_serde::to_vec_named(&with_policy(policy)).expect("it encodes");
-        let decoded: WorkloadSpec = rmp_serde::from_slice(&spec).expect("it decodes");
+        let spec = rmp_serde::to_vec_named(&with_policy(policy)).expect("encode spec");
+        let decoded: WorkloadSpec = rmp_serde::from_slice(&spec).expect("decode spec");
         assert_eq!(decoded.on_disconnect, policy);
     }
 }

@@ -18,7 +18,7 @@ fn with_placed_run() -> (World, RunId) {
 fn assert_lost(world: &World, run: RunId, message: &str) {
     assert_eq!(world.run(run).phase, RunPhase::Queued);
     assert_eq!((world.run(run).failures, world.run(run).losses), (0, 1));
-    let end = world.attempt(run).end.clone().expect("an end");
+    let end = world.attempt(run).end.clone().expect("attempt has ended");
     assert_eq!((end.kind, end.message.as_str()), (EndKind::Lost, message));
 }
 
@@ -55,7 +55,7 @@ fn rejects_duplicate_device_id() {
     }));
     assert_eq!(
         rejection.message,
-        "node node-1 names device node-1-gpu-0 twice"
+        "node node-1 reported device node-1-gpu-0 twice"
     );
 }
 
@@ -141,7 +141,7 @@ fn lost_node_releases_allocations_and_recovers_on_rejoin() {
             silent_since_us: None
         })),
         [],
-        "once"
+        "losing a node twice should be a no-op"
     );
     let rejection = world.reject(Command::Uncordon(commands::Uncordon { node }));
     assert_eq!(rejection.kind, RejectionKind::Conflict);
@@ -161,7 +161,7 @@ fn cordon_survives_node_loss() {
     assert_eq!(
         world.run(run).phase,
         RunPhase::Active,
-        "a cordon stops nothing"
+        "cordoning should not stop runs"
     );
     world.accept(Command::LoseNode(commands::LoseNode {
         node,
@@ -188,7 +188,7 @@ fn losing_one_node_stops_and_requeues_gang() {
     assert_eq!(
         world.run(run).phase,
         RunPhase::Active,
-        "the other member still holds"
+        "the other rank is still live"
     );
     world.end(run, 1, EndKind::Stopped);
     assert_lost(&world, run, "node node-1 was not heard past its lease");
@@ -258,7 +258,7 @@ fn rejects_node_with_implausible_capacity() {
         assert!(
             rejection
                 .message
-                .starts_with("node node-1 says that it has")
+                .starts_with("node node-1 reported implausible capacity")
         );
     }
 }

@@ -38,7 +38,7 @@ fn tracks_unsent_output_until_node_rejoins_or_is_abandoned() {
         }));
         assert!(
             !world.state.has_unsent_on_lost_node(key, &node),
-            "it is still there"
+            "node is not lost"
         );
         world.accept(Command::LoseNode(commands::LoseNode {
             node: node.clone(),

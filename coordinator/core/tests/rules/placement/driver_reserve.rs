@@ -74,7 +74,7 @@ fn combined_requests_cannot_use_reserve() {
             waiting.reasons,
             [
                 "1 of 1 nodes: GPU memory exhausted but for the driver's reserve",
-                "2000 MiB of each GPU that runs share are kept for its driver",
+                "2000 MiB of each shared GPU are reserved for the driver",
             ]
         );
         world.end(first, 0, EndKind::Exited { code: 0 });
@@ -129,7 +129,7 @@ fn raised_reserve_affects_only_new_placements() {
     assert_eq!(world.plan_and_preempt(), []);
     for run in halves {
         assert!(!world.attempt(run).is_ended());
-        assert_eq!(memory_of(&world, run), 40 * 1024, "as it was granted");
+        assert_eq!(memory_of(&world, run), 40 * 1024, "grant is unchanged");
     }
     world.end(halves[0], 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), [next]);
@@ -159,7 +159,7 @@ fn rejects_reserve_above_half_of_smallest_device() {
         );
         assert_eq!(
             rejection.allowed.as_deref(),
-            Some("0 to 8192M, half of what the smallest GPU has")
+            Some("0 to 8192M, half of the smallest GPU's memory")
         );
     }
     world.accept(with_reserve(&world, 8 * 1024));
@@ -181,7 +181,7 @@ fn model_caps_exclude_reserved_memory() {
             ..share(500)
         })
     });
-    assert_eq!(world.plan_and_place(), halves, "both under both caps");
+    assert_eq!(world.plan_and_place(), halves, "both runs fit the caps");
     assert_eq!(world.state.gpu_memory_held_mib("bert"), USABLE_MIB);
 }
 
@@ -201,8 +201,8 @@ fn without_reserve(mut stored: Vec<u8>) -> Vec<u8> {
 fn legacy_state_and_log_have_zero_reserve() {
     let new = State::default();
     assert_eq!(new.policy().gpu_memory_reserve_mib, 1_536);
-    let stored = rmp_serde::to_vec_named(&new).expect("a state encodes");
-    let state: State = rmp_serde::from_slice(&without_reserve(stored)).expect("an old state reads");
+    let stored = rmp_serde::to_vec_named(&new).expect("encode state");
+    let state: State = rmp_serde::from_slice(&without_reserve(stored)).expect("decode old state");
     assert_eq!(state.policy().gpu_memory_reserve_mib, 0);
     let mut world = World {
         state,
@@ -213,8 +213,8 @@ fn legacy_state_and_log_have_zero_reserve() {
     let command = Command::SetPolicy(commands::SetPolicy {
         policy: Box::new(Policy::default()),
     });
-    let logged = rmp_serde::to_vec_named(&command).expect("a command encodes");
-    let logged = rmp_serde::from_slice(&without_reserve(logged)).expect("an old command reads");
+    let logged = rmp_serde::to_vec_named(&command).expect("encode command");
+    let logged = rmp_serde::from_slice(&without_reserve(logged)).expect("decode old command");
     world.accept(logged);
     for half in [(); 2].map(|()| world.submit(share_with_memory(500, 40 * 1024))) {
         world.place_on(half, &[("node-1", &[0])]);

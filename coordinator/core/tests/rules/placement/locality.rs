@@ -26,7 +26,7 @@ fn report_images(world: &mut World, node: &str, images: &[&str]) {
         images: images.iter().map(|&image| image.to_owned()).collect(),
     }));
     assert_eq!(events, []);
-    assert_eq!(world.state.outbox().len(), audited, "it is nobody's act");
+    assert_eq!(world.state.outbox().len(), audited, "should not be audited");
 }
 
 /// Where the next run with this image goes.

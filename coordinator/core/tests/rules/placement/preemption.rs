@@ -94,8 +94,8 @@ fn reclaim_does_not_push_tenant_below_quota() {
     world.accept(command);
     assert_eq!(
         rejection_reason(&mut world, second, owner),
-        format!("{owner} may not take from {second}"),
-        "what is stopping is as good as given back"
+        format!("{owner} may not preempt {second}"),
+        "GPUs of stopping runs should count as released"
     );
 }
 
@@ -106,7 +106,7 @@ fn run_is_not_preempted_before_minimum_run_time() {
     world.now_us -= HOUR_US;
     assert_eq!(
         rejection_reason(&mut world, first, owner),
-        format!("{first} has not run for its first 30 s")
+        format!("{first} has not reached the minimum run time of 30 s")
     );
     world.now_us += minimum_us;
     let command = preempt(&world, first, owner);
@@ -126,7 +126,7 @@ fn preemption_within_tenant_requires_higher_priority() {
     let (equal, higher) = (world.submit(spec(0)), world.submit(spec(1)));
     assert_eq!(
         rejection_reason(&mut world, holder, equal),
-        format!("{equal} may not take from {holder}")
+        format!("{equal} may not preempt {holder}")
     );
     let command = preempt(&world, holder, higher);
     world.accept(command);
@@ -150,9 +150,9 @@ fn rejects_stale_and_invalid_preemptions_individually() {
     let table = [
         (unknown, owner, "run-99 does not exist"),
         (first, unknown, "run-99 does not exist"),
-        (first, second, "run-2 does not wait"),
-        (owner, owner, "attempt 0 of run-3 is not alive"),
-        (safe, owner, "run-3 may not take from run-4"),
+        (first, second, "run-2 is not queued"),
+        (owner, owner, "attempt 0 of run-3 is not active"),
+        (safe, owner, "run-3 may not preempt run-4"),
     ];
     for (run, preemptor, expected) in table {
         let attempt = world
@@ -211,7 +211,7 @@ fn non_preemptible_run_cannot_borrow() {
     let second = world.submit_for("nlp", spec);
     assert_eq!(
         world.try_place(placement(second, 1, &[("node-1", &[1])])),
-        Err("it would borrow, and may not be preempted".to_owned())
+        Err("the run would borrow GPUs, but is not preemptible".to_owned())
     );
     let rejection = world.reject(submit(WorkloadSpec {
         tenant: Some(tenant_name("nlp")),
@@ -235,6 +235,6 @@ fn apply_enforces_lending_limit() {
     world.place_on(first, &[("node-1", &[0])]);
     assert_eq!(
         world.try_place(placement(second, 1, &[("node-1", &[1])])),
-        Err("1 GPUs of the 1 that are idle are not lent".to_owned())
+        Err("1 GPUs of the 1 idle ones are reserved by their owners".to_owned())
     );
 }

@@ -48,9 +48,9 @@ fn container_gang_gets_private_network_if_all_nodes_support_it() {
     let (pair, own) = (["node-2", "node-1"], ["10.0.0.2", "10.0.0.1"]);
     let one_machine = ["node-1", "node-2", "node-3"];
     let table: [(_, _, &[&str], &[&str]); 5] = [
-        ("they can", in_container(gang(2)), &pair, &own),
+        ("supported", in_container(gang(2)), &pair, &own),
         ("no containers", gang(2), &pair, &[]),
-        ("alone", in_container(gpus(1)), &pair[..1], &[]),
+        ("single node", in_container(gpus(1)), &pair[..1], &[]),
         (
             "two on one machine",
             in_container(gang(3)),
@@ -58,7 +58,7 @@ fn container_gang_gets_private_network_if_all_nodes_support_it() {
             &[],
         ),
         (
-            "one cannot",
+            "no address",
             in_container(gang(2)),
             &["node-1", "node-4"],
             &[],
@@ -114,25 +114,25 @@ fn rejects_stale_and_invalid_placements_individually() {
             placement(RunId(99), 1, &[("node-1", &[1])]),
             "does not exist",
         ),
-        (placement(holder, 2, &[("node-1", &[1])]), "does not wait"),
-        (placement(ended, 1, &[("node-1", &[1])]), "does not wait"),
+        (placement(holder, 2, &[("node-1", &[1])]), "is not queued"),
+        (placement(ended, 1, &[("node-1", &[1])]), "is not queued"),
         (
             placement(one, 2, &[("node-1", &[1])]),
-            "attempt 2 is planned, and the next is 1",
+            "the plan is for attempt 2, but the next attempt is 1",
         ),
         (
             placement(one, 0, &[("node-1", &[1])]),
-            "attempt 0 is planned",
+            "the plan is for attempt 0",
         ),
         (placement(one, 1, &[("node-1", &[0])]), "is taken"),
         (placement(one, 1, &[("node-1", &[7])]), "has no device"),
         (
             placement(one, 1, &[("node-1", &[])]),
-            "0 devices are planned of 1",
+            "the plan has 0 devices, expected 1",
         ),
         (
             placement(one, 1, &[("node-1", &[0, 1])]),
-            "2 devices are planned of 1",
+            "the plan has 2 devices, expected 1",
         ),
         (
             placement(one, 1, &[("node-9", &[0])]),
@@ -140,27 +140,30 @@ fn rejects_stale_and_invalid_placements_individually() {
         ),
         (
             placement(one, 1, &[("node-3", &[0])]),
-            "does not take runs of pool default",
+            "is not ready or not in pool default",
         ),
-        (placement(one, 1, &[]), "0 members are planned of 1"),
+        (placement(one, 1, &[]), "the plan has 0 ranks, expected 1"),
         (
             placement(one, 1, &[("node-1", &[1]), ("node-2", &[0])]),
-            "2 members are planned of 1",
+            "the plan has 2 ranks, expected 1",
         ),
         (
             placement(two, 1, &[("node-2", &[0, 0])]),
-            "1 devices are planned of 2",
+            "the plan has 1 devices, expected 2",
         ),
         (placement(two, 1, &[("node-1", &[0, 1])]), "GPUs exhausted"),
         (
             placement(pair, 1, &[("node-2", &[0]), ("node-2", &[1])]),
-            "two members share a node",
+            "two ranks share a node",
         ),
         (
             placement(pair, 1, &[("node-2", &[0]), ("node-1", &[0])]),
             "is taken",
         ),
-        (placement(t4, 1, &[("node-2", &[0])]), "is a A100-80G"),
+        (
+            placement(t4, 1, &[("node-2", &[0])]),
+            "has the wrong model: A100-80G",
+        ),
         (placement(t4, 1, &[("node-1", &[1])]), "model mismatch"),
         (placement(large, 1, &[("node-2", &[2])]), "is taken"),
     ];
@@ -170,7 +173,7 @@ fn rejects_stale_and_invalid_placements_individually() {
         let reason = world.try_place(placement.clone()).expect_err(expected);
         assert!(reason.contains(expected), "{reason} / {expected}");
         assert_eq!(&before, world.state.runs(), "{expected}");
-        assert_eq!(&nodes, world.state.nodes(), "all or nothing: {expected}");
+        assert_eq!(&nodes, world.state.nodes(), "nodes changed: {expected}");
     }
 }
 
@@ -221,7 +224,7 @@ fn only_ready_nodes_accept_runs() {
         });
         let result = world.try_place(placement(run, 1, &[("node-1", &[0])]));
         assert!(
-            result.is_err_and(|reason| reason.contains("does not take runs")),
+            result.is_err_and(|reason| reason.contains("is not ready")),
             "{action}"
         );
     }
@@ -254,7 +257,7 @@ fn apply_enforces_tenant_limit() {
     assert_eq!(
         world.run(second).phase,
         RunPhase::Active,
-        "what is held stays"
+        "lowering the quota should not stop a run"
     );
 }
 

@@ -47,7 +47,7 @@ fn orders_by_predicted_duration_with_unknown_last() {
         Command::Submit(commands::Submit {
             spec: Box::new(spec),
             tenant: tenant_name("default"),
-            user: UserName::new("bob").expect("a good name"),
+            user: UserName::new("bob").expect("valid name"),
             role: None,
         })
     };
@@ -64,14 +64,14 @@ fn orders_by_predicted_duration_with_unknown_last() {
     assert_eq!(
         world.plan_and_place(),
         [urgent],
-        "one GPU, the first of them"
+        "only the head of the queue fits on one GPU"
     );
     let reasons = |run| explain(&world.state, world.run(run)).reasons.join("\n");
     assert!(reasons(long).contains(
-        "pool default takes the shortest first: it is predicted to take 5 h; it goes first once it has waited for 1 d"
+        "pool default schedules the shortest run first: this run is predicted to take 5 h; it moves to the front after waiting 1 d"
     ), "{}", reasons(long));
     assert!(
-        reasons(unknown).contains("nothing tells how long this one takes"),
+        reasons(unknown).contains("this run has no duration estimate"),
         "{}",
         reasons(unknown)
     );
@@ -82,10 +82,10 @@ fn orders_by_predicted_duration_with_unknown_last() {
                 ..named("short")
             },
             &tenant_name("default"),
-            &UserName::new("ana").expect("a good name"),
+            &UserName::new("ana").expect("valid name"),
         ),
         1,
-        "behind its equal that came first, before the long and the unknown"
+        "should queue behind the earlier short run only"
     );
 }
 
@@ -143,7 +143,7 @@ fn least_attained_orders_by_level_then_submission() {
     assert_eq!(waiting(&world), [fresh, later, old]);
     let reasons = explain(&world.state, world.run(old)).reasons.join("\n");
     assert!(
-        reasons.contains("it has had 0.91 GPU-hours, level 2 of 7"),
+        reasons.contains("this run has used 0.91 GPU-hours, level 2 of 7"),
         "{reasons}"
     );
     // The same level again: submitted first, first again.
@@ -164,14 +164,14 @@ fn run_past_age_bound_moves_to_front() {
     assert_eq!(waiting(&world), [long, short, shorter]);
     let reasons = explain(&world.state, world.run(long)).reasons.join("\n");
     assert!(
-        reasons.contains("it has waited for 2 h, as long as pool default lets a run wait"),
+        reasons.contains("the run has waited 2 h, the age bound of pool default"),
         "{reasons}"
     );
     let urgent = world.submit(WorkloadSpec {
         priority: 1,
         ..named("long")
     });
-    assert_eq!(waiting(&world)[0], urgent, "a priority is the user's word");
+    assert_eq!(waiting(&world)[0], urgent, "priority outranks age");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn running_time_does_not_count_toward_age_bound() {
     assert_eq!(waiting(&world), [fresh, old]);
     world.now_us += HOUR_US;
     world.submit(gpus(1));
-    assert_eq!(waiting(&world)[0], old, "both are overdue, it came first");
+    assert_eq!(waiting(&world)[0], old, "overdue runs are in FIFO order");
 }
 
 #[test]
@@ -230,16 +230,16 @@ fn legacy_pool_defaults_to_fifo() {
         name: "gold",
         description: "for the brave",
     })
-    .expect("a pool encodes");
-    let pool: Pool = rmp_serde::from_slice(&old).expect("an old pool reads");
+    .expect("encode legacy pool");
+    let pool: Pool = rmp_serde::from_slice(&old).expect("decode legacy pool");
     assert_eq!(pool.order, PoolOrder::Fifo);
     assert_eq!(pool.age_bound_ms, 86_400_000);
     // A state without history is stored without the field, as old ones are.
     let mut world = World::with_nodes(&[("node-1", "A100-80G")]);
     world.submit(gpus(1));
-    let stored = rmp_serde::to_vec_named(&world.state).expect("a state encodes");
+    let stored = rmp_serde::to_vec_named(&world.state).expect("encode state");
     assert!(!stored.windows(7).any(|bytes| bytes == b"history"));
-    let decoded: State = rmp_serde::from_slice(&stored).expect("a state reads");
+    let decoded: State = rmp_serde::from_slice(&stored).expect("decode state");
     assert_eq!(decoded, world.state);
 }
 

@@ -41,7 +41,7 @@ fn retries_back_off_exponentially() {
         assert_eq!(planned.replan_at_us, Some(until_us));
         assert_eq!(
             world.try_place(placement(run, attempt + 1, &[("node-1", &[0])])),
-            Err("the run is held until it is tried again".to_owned())
+            Err("the run is held until its next retry".to_owned())
         );
         world.now_us = until_us;
     }
@@ -63,7 +63,7 @@ fn held_run_is_requeued_when_backoff_expires() {
     assert_eq!(
         world.accept(Command::Tick),
         [],
-        "nothing that an audit names"
+        "requeueing should emit no event"
     );
     assert_eq!(world.plan_and_place(), [run]);
 }
@@ -136,8 +136,8 @@ fn timers_are_rebuilt_from_snapshot() {
     world.place_on(run, &[("node-1", &[0])]);
     world.end(run, 0, EndKind::Exited { code: 1 });
     world.submit(starts_within(60_000));
-    let bytes = rmp_serde::to_vec_named(&world.state).expect("it encodes");
-    let decoded: State = rmp_serde::from_slice(&bytes).expect("it decodes");
+    let bytes = rmp_serde::to_vec_named(&world.state).expect("encode state");
+    let decoded: State = rmp_serde::from_slice(&bytes).expect("decode state");
     assert_eq!(decoded, world.state);
     assert_eq!(decoded.next_due_us(), world.run(run).held_until_us);
 }
@@ -155,12 +155,12 @@ fn missed_start_deadline_cancels_run_with_reason() {
     world.now_us = due_us;
     assert_eq!(world.accept(Command::Tick), [Event::RunEnded { run }]);
     assert_eq!(world.outcome(run), Some(RunOutcome::Cancelled));
-    let cancelled = world.run(run).cancelled.clone().expect("a reason");
+    let cancelled = world.run(run).cancelled.clone().expect("run is cancelled");
     assert_eq!(
         cancelled.reason.as_deref(),
         Some("it did not start within 60 s of its submission")
     );
-    let audit = world.audit().pop().expect("an entry");
+    let audit = world.audit().pop().expect("audit entry");
     assert_eq!(
         (audit.action.as_str(), audit.subject),
         ("clock.tick", run.to_string())
@@ -180,7 +180,7 @@ fn start_deadline_applies_only_to_queued_runs_that_never_started() {
     assert_eq!(
         world.accept(Command::Tick),
         [Event::RunEnded { run }],
-        "it never started, and its time is over"
+        "the deadline passed and the run never started"
     );
 
     let run = world.submit(starts_within(60_000));
@@ -189,5 +189,5 @@ fn start_deadline_applies_only_to_queued_runs_that_never_started() {
     world.now_us += 61 * SECOND_US;
     world.end(run, 0, EndKind::Lost);
     assert_eq!(world.accept(Command::Tick), []);
-    assert_eq!(world.plan_and_place(), [run], "it had started in time");
+    assert_eq!(world.plan_and_place(), [run], "run met its deadline");
 }

@@ -37,20 +37,20 @@ fn run_waits_while_total_memory_cap_is_reached() {
     assert_eq!(
         placed,
         [first, second, other],
-        "the sum is of all that match"
+        "the cap should cover all matching models"
     );
     assert_eq!(world.state.gpu_memory_held_mib("bert*"), 20_000);
     let error = world
         .try_place(placement(third, 1, &[("node-1", &[3])]))
-        .expect_err("it would pass the sum");
-    let message = "models bert* hold 20000 of the 25000 MiB of GPU memory that the policy gives them in sum, and this run takes 10000 MiB";
+        .expect_err("placement exceeds the cap");
+    let message = "models bert* use 20000 MiB of their total GPU memory cap of 25000 MiB, and this run needs 10000 MiB";
     assert_eq!(error, message);
     let waiting = explain(&world.state, world.run(third));
     assert_eq!(
         (waiting.tier, waiting.summary.as_str()),
         (WaitKind::OverCap, message)
     );
-    assert_eq!(world.plan_and_place(), [], "and nobody is stopped for it");
+    assert_eq!(world.plan_and_place(), [], "still blocked by the cap");
     world.end(first, 0, EndKind::Exited { code: 0 });
     assert_eq!(world.plan_and_place(), [third]);
 }
@@ -75,7 +75,7 @@ fn rejects_single_run_above_total_memory_cap() {
     );
     assert_eq!(
         rejection.hint.as_deref(),
-        Some("ask for fewer GPUs, or for less of each, as in: --gpu-memory 50000M")
+        Some("request fewer GPUs, or less memory per GPU: --gpu-memory 50000M")
     );
     world.submit(WorkloadSpec {
         gpu_memory_mib: Some(50_000),
@@ -107,7 +107,7 @@ fn lowered_cap_counts_active_runs_without_stopping_them() {
             policy: Box::new(policy),
         }));
         assert!(
-            rejection.message.ends_with("in sum is not valid"),
+            rejection.message.ends_with(" MiB in total"),
             "{rejection:?}"
         );
     }

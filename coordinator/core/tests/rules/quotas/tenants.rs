@@ -40,7 +40,7 @@ fn rejects_cycle_in_tenant_hierarchy() {
     assert_eq!(rejection.kind, RejectionKind::Refused);
     assert_eq!(
         rejection.message,
-        "tenant research cannot be under nlp: the tree would be a circle, research under nlp under research"
+        "moving tenant research under nlp would create a cycle: research under nlp under research"
     );
     world.reject(under("nlp", "nlp"));
     assert_eq!(
@@ -68,7 +68,7 @@ fn limits_tenant_hierarchy_depth() {
     let rejection = world.reject(under("level-0", "level-6"));
     assert_eq!(
         rejection.message,
-        "tenant level-0 under level-6 makes a tree of 7 levels"
+        "tenant level-0 under level-6 would make the hierarchy 7 levels deep"
     );
 }
 
@@ -112,7 +112,7 @@ fn quota_must_fit_pool_and_parent_quota() {
     let rejection = world.reject(Command::SetQuota(quota("research", 9, None, None)));
     assert_eq!(
         rejection.message,
-        "a quota of 9 GPUs for research is less than the 10 guaranteed below it in pool default"
+        "a quota of 9 GPUs for research is less than the 10 guaranteed to its sub-tenants in pool default"
     );
     // A tenant that moves takes its guarantee along.
     world.quota("guests", 1, None, None);
@@ -188,7 +188,7 @@ fn rejects_inconsistent_quota_settings() {
                 lend_milli: Some(4_001),
                 ..base.clone()
             },
-            "4.001 GPUs to lend are more than the quota of 4",
+            "a lending cap of 4.001 GPUs is more than the quota of 4",
         ),
         (
             QuotaChange {
@@ -203,7 +203,7 @@ fn rejects_inconsistent_quota_settings() {
                 limit_milli: Some(1_000),
                 ..base.clone()
             },
-            "a limit or what is lent is given without a quota",
+            "cannot set a limit or a lending cap without a quota",
         ),
     ];
     for (change, message) in table {

@@ -49,7 +49,7 @@ fn maps_each_end_kind_to_run_outcome() {
             (failures, losses),
             "{kind:?}"
         );
-        let recorded = world.attempt(run).end.clone().expect("an end");
+        let recorded = world.attempt(run).end.clone().expect("attempt has ended");
         assert_eq!(recorded.kind, kind);
     }
 }
@@ -109,7 +109,7 @@ fn failed_rank_stops_rest_of_gang() {
     assert_eq!(
         world.run(run).phase,
         RunPhase::Active,
-        "the other still holds its device"
+        "the other rank is still live"
     );
     world.end(run, 0, EndKind::Stopped);
     assert_eq!(world.outcome(run), Some(RunOutcome::Failed));
@@ -168,7 +168,7 @@ fn cancels_queued_run_immediately() {
     let run = world.submit(gpus(1));
     assert_eq!(world.cancel(run), [Event::RunEnded { run }]);
     assert_eq!(world.outcome(run), Some(RunOutcome::Cancelled));
-    let cancelled = world.run(run).cancelled.clone().expect("a cancellation");
+    let cancelled = world.run(run).cancelled.clone().expect("run is cancelled");
     assert_eq!(cancelled.by, "user:ana");
     assert_eq!(world.plan_and_place(), []);
     assert_eq!(world.ledger(), []);
@@ -237,7 +237,7 @@ fn drain_evicts_at_deadline_and_preserves_queue_position() {
     assert_eq!(
         world.accept(Command::Evict(commands::Evict { node: node.clone() })),
         [],
-        "not before the deadline"
+        "should not evict before the deadline"
     );
     world.now_us += 1_000_000;
     assert_eq!(
@@ -247,7 +247,7 @@ fn drain_evicts_at_deadline_and_preserves_queue_position() {
     assert_eq!(
         world.accept(Command::Evict(commands::Evict { node: node.clone() })),
         [],
-        "said once"
+        "a repeated eviction should be a no-op"
     );
     assert_eq!(world.attempt(first).stopping, Some(StopReason::Evicted));
     world.end(first, 0, EndKind::Stopped);
@@ -257,7 +257,7 @@ fn drain_evicts_at_deadline_and_preserves_queue_position() {
     assert_eq!(
         world.state.queues().ahead(world.run(first)),
         Some(0),
-        "before the later one"
+        "the evicted run should keep its queue position"
     );
     assert_eq!(world.state.queues().ahead(world.run(later)), Some(1));
     world.accept(Command::Uncordon(commands::Uncordon { node }));

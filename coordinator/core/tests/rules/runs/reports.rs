@@ -48,14 +48,14 @@ fn checkpoint_time_is_monotonic_and_capped_at_now() {
 fn decodes_legacy_data_without_checkpoint_field() {
     let (world, run) = running();
     let (_, report) = world.build_report(run, 0, RankPhase::Running);
-    let attempt = rmp_serde::to_vec_named(world.attempt(run)).expect("it encodes");
-    let report = rmp_serde::to_vec_named(&report).expect("it encodes");
+    let attempt = rmp_serde::to_vec_named(world.attempt(run)).expect("encode attempt");
+    let report = rmp_serde::to_vec_named(&report).expect("encode report");
     for older in [&attempt, &report] {
         let is_named = older.windows(12).any(|part| part == b"checkpointed");
-        assert!(!is_named, "as it was written before");
+        assert!(!is_named, "the legacy encoding has no checkpoint field");
     }
-    let attempt: Attempt = rmp_serde::from_slice(&attempt).expect("it reads");
-    let report: RankReport = rmp_serde::from_slice(&report).expect("it reads");
+    let attempt: Attempt = rmp_serde::from_slice(&attempt).expect("decode attempt");
+    let report: RankReport = rmp_serde::from_slice(&report).expect("decode report");
     assert_eq!(
         (attempt.checkpointed_us, report.checkpointed_us),
         (None, None)
@@ -145,7 +145,7 @@ fn enforcement_mode_is_stored_and_audited() {
         Some("cgroup")
     );
     assert_eq!(world.audit().len(), audited + 1);
-    assert_eq!(world.send(node, report), [], "told again");
+    assert_eq!(world.send(node, report), [], "duplicate report");
     assert_eq!(world.audit().len(), audited + 1);
 }
 
@@ -170,7 +170,7 @@ fn gang_starts_even_if_first_rank_already_exited() {
     let run = world.submit(gang(2));
     world.place_on(run, &[("node-1", &[1]), ("node-2", &[0])]);
     world.end(run, 0, EndKind::Exited { code: 0 });
-    assert_eq!(world.attempt(run).started_us, None, "one still prepares");
+    assert_eq!(world.attempt(run).started_us, None, "rank 1 not started");
     world.now_us += 10;
     world.report(run, 1, RankPhase::Running);
     assert_eq!(world.attempt(run).started_us, Some(world.now_us));
@@ -236,8 +236,8 @@ fn three_consecutive_launch_failures_cordon_node() {
         }
         condition => panic!("{condition:?}"),
     }
-    assert_eq!(world.run(run).failures, 0, "never the user's fault");
-    assert_eq!(world.plan_and_place(), [run], "the other node takes it");
+    assert_eq!(world.run(run).failures, 0, "not a user failure");
+    assert_eq!(world.plan_and_place(), [run], "should move to node-2");
     assert_eq!(world.attempt(run).members[0].node, node_name("node-2"));
     world.accept(Command::Uncordon(commands::Uncordon {
         node: node_name("node-1"),

@@ -5,9 +5,9 @@ use coordinator_tracking::{AuditFilter, Tracking};
 use platform_spec::{AuditEntry, OutboxBody, OutboxRecord};
 
 on_each_database!(
-    pages_in_order_and_pages_back_from_the_newest_have_every_entry_once,
-    each_filter_means_in_the_database_what_it_means_in_memory,
-    an_entry_that_was_slipped_in_is_read_like_any_other,
+    pagination_returns_each_entry_once_in_both_directions,
+    sql_filters_agree_with_in_memory_filters,
+    forged_entries_are_not_hidden_from_queries,
 );
 
 /// Every entry above `after`, in order.
@@ -145,7 +145,10 @@ async fn sql_filters_agree_with_in_memory_filters(db: TestDatabase) {
             .filter(|entry| filter.matches(entry))
             .cloned()
             .collect();
-        assert!(!expected.is_empty(), "{filter:?} tries nothing");
+        assert!(
+            !expected.is_empty(),
+            "{filter:?} should match at least one entry"
+        );
         assert_eq!(found, expected, "{filter:?}");
     }
     for unmatched in [

@@ -4,8 +4,8 @@ use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{Decision, OutboxBody, OutboxRecord, RunId, TenantName, Verdict};
 
 on_each_database!(
-    decisions_are_read_by_run_by_whom_it_displaced_and_by_tenant,
-    what_is_older_than_a_month_is_forgotten_when_something_new_comes,
+    queries_decisions_by_run_preemptor_and_tenant,
+    export_prunes_decisions_older_than_a_month,
 );
 
 const DAY_US: u64 = 24 * 3_600 * 1_000_000;

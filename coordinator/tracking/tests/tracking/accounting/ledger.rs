@@ -11,15 +11,15 @@ use proptest::prelude::*;
 use std::path::Path;
 
 on_each_database!(
-    exporting_again_stores_nothing_twice_and_records_out_of_order_are_refused,
-    books_go_on_behind_records_that_they_will_never_have_and_say_what_they_lack,
-    gaps_that_earlier_versions_left_are_found_by_the_audit,
-    cost_is_clipped_to_the_window_and_grouped_by_anything,
-    one_tenant_is_shown_its_own_and_a_view_of_before_sees_no_later_row,
-    open_allocations_are_folded_into_the_same_report,
-    the_largest_amounts_come_back_as_they_went,
-    a_schema_of_a_newer_program_is_refused_with_words,
-    records_of_another_history_are_refused_and_the_first_is_named,
+    export_is_idempotent_and_rejects_out_of_order_records,
+    export_reports_gaps_left_by_lost_records,
+    migration_detects_existing_gaps_from_audit_log,
+    cost_is_clipped_to_window_and_grouped_by_any_key,
+    cost_report_filters_by_tenant_and_sequence,
+    cost_report_includes_open_allocations,
+    maximum_amounts_round_trip,
+    rejects_schema_from_newer_release,
+    rejects_divergent_history_at_first_mismatch,
 );
 
 const HOUR_US: u64 = 3_600_000_000;
@@ -140,7 +140,7 @@ async fn export_reports_gaps_left_by_lost_records(db: TestDatabase) {
     assert_eq!(
         tracking.accounting_gap(0, 3, 5).await,
         Ok(gap(3, 0, 5)),
-        "told before the next record is made"
+        "the gap should be reported before the next export"
     );
     // Before this database there was another.
     assert_eq!(tracking.export(&[audited_at(4, 40)]).await, Ok(4));
@@ -262,7 +262,11 @@ async fn cost_report_filters_by_tenant_and_sequence(db: TestDatabase) {
         .cost(CostBy::Run, 0, u64::MAX, u64::MAX, Some(&division))
         .await
         .unwrap();
-    assert_eq!(report.total().runs, 1, "of several, too, no other's");
+    assert_eq!(
+        report.total().runs,
+        1,
+        "a multi-tenant filter should exclude other tenants"
+    );
     let report = tracking
         .cost(CostBy::Run, 0, u64::MAX, 1, None)
         .await
@@ -336,7 +340,10 @@ async fn migrates_first_release_sqlite_without_data_loss() {
         .await
         .unwrap();
     let model = tracking.model("churn").await.unwrap().unwrap();
-    assert_eq!(model.tenant, "blue", "who was charged for it owns it");
+    assert_eq!(
+        model.tenant, "blue",
+        "the charged tenant should own the model"
+    );
     assert_eq!(
         tracking.run("run-5").await.unwrap().unwrap().summary.user,
         "ana"
@@ -351,7 +358,7 @@ async fn rejects_schema_from_newer_release(db: TestDatabase) {
     )
     .await;
     let Err(TrackingError::Unusable(reason)) = Tracking::open(&db.database()).await else {
-        panic!("it was not refused");
+        panic!("expected the newer schema to be rejected");
     };
     assert!(
         reason.contains("9999") && reason.contains("newer"),
@@ -379,7 +386,7 @@ async fn rejects_divergent_history_at_first_mismatch(db: TestDatabase) {
     assert_eq!(
         tracking.export(&restored[1..3]).await,
         Ok(3),
-        "those that both have may be forgotten, and none that is yet to be made"
+        "only records common to both histories should be acknowledged"
     );
     assert_eq!(
         tracking.export(&restored[2..5]).await,

@@ -3,7 +3,7 @@
 use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{NodeName, OffPlatformRow, OutboxBody, OutboxRecord};
 
-on_each_database!(off_platform_use_is_counted_once_by_hour_and_forgotten_after_two_years);
+on_each_database!(off_platform_usage_is_deduplicated_and_expires_after_two_years);
 
 const HOUR_US: u64 = 3_600 * 1_000_000;
 

@@ -3,7 +3,7 @@
 use crate::backends::{TestDatabase, on_each_database};
 use platform_spec::{ModelName, OutboxBody, OutboxRecord, TrafficRow};
 
-on_each_database!(traffic_is_read_by_model_and_time_and_forgotten_after_a_quarter);
+on_each_database!(traffic_is_queryable_and_expires_after_three_months);
 
 const MINUTE_US: u64 = 60 * 1_000_000;
 
@@ -48,7 +48,7 @@ async fn traffic_is_queryable_and_expires_after_three_months(db: TestDatabase) {
     assert_eq!(
         query(instant_us, instant_us).await,
         [(1, 102), (2, 103)],
-        "who answered just then"
+        "should return the versions serving at that instant"
     );
     let quarter = 93 * 24 * 60;
     tracking

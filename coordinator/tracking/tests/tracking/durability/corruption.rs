@@ -73,7 +73,10 @@ async fn detects_truncated_corrupt_or_missing_sqlite_wal() {
         // As it says.
         fs::remove_file(crashed.path().join("tracking.commits")).unwrap();
         assert!(stored_points(&database).await.unwrap() < RECORDS * POINTS_PER_RECORD);
-        assert!(stored_points(&database).await.is_ok(), "it counts anew");
+        assert!(
+            stored_points(&database).await.is_ok(),
+            "the commit counter should be reset"
+        );
     }
 }
 
@@ -121,7 +124,7 @@ fn scramble(bytes: &mut [u8], seed: u64) {
     }
 }
 
-on_each_database!(a_damaged_piece_of_a_metric_costs_nothing_else);
+on_each_database!(corrupt_chunk_does_not_affect_other_data);
 
 async fn corrupt_chunk_does_not_affect_other_data(db: TestDatabase) {
     let tracking = db.open().await;

@@ -12,7 +12,7 @@ const POINTS_PER_RECORD: u64 = 37;
 
 /// Not a test of its own: the process that the test below kills.
 #[tokio::test]
-#[ignore = "run by the test that kills it"]
+#[ignore = "child process of the SIGKILL test"]
 async fn ingest_until_killed() {
     let Ok(location) = std::env::var(DATABASE) else {
         return;
@@ -32,7 +32,7 @@ async fn ingest_until_killed() {
     }
 }
 
-on_each_database!(what_was_acknowledged_survives_a_kill_and_nothing_is_doubled);
+on_each_database!(acknowledged_records_survive_sigkill_without_duplicates);
 
 async fn acknowledged_records_survive_sigkill_without_duplicates(db: TestDatabase) {
     let location = match &db {
@@ -66,7 +66,10 @@ async fn acknowledged_records_survive_sigkill_without_duplicates(db: TestDatabas
             }
         }
         child.wait().unwrap();
-        assert!(seen >= kill_after, "the child ended by itself after {seen}");
+        assert!(
+            seen >= kill_after,
+            "the child exited early after {seen} acknowledgements"
+        );
 
         let tracking = db.open().await;
         let watermark = append(&tracking, "w-1", "").await.unwrap().0;

@@ -31,7 +31,7 @@ async fn concurrent_uploads_and_metrics_leave_the_reserve_free() {
     assert!(matches!(upload(0, 12).await, Err(BlobError::DiskFull)));
     assert!(
         !store.space().unwrap().is_full(),
-        "the rejected upload is deleted"
+        "the rejected upload should be deleted"
     );
 
     join_all((0..20).map(|byte| upload(byte, 1))).await;

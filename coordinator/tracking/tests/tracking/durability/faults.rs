@@ -65,7 +65,7 @@ pub async fn reported_losses(load: &Load, database: &Database) -> Vec<String> {
         // The next record: a store that has forgotten some says so to whoever sends it.
         let through = match send(&tracking, sender, acked + 1).await {
             WriteOutcome::Acknowledged(through) => through,
-            WriteOutcome::Rejected => panic!("sender {sender} is refused after the fault"),
+            WriteOutcome::Rejected => panic!("sender {sender} is still rejected after the fault"),
             WriteOutcome::Failed(reason) => {
                 reported.push(reason);
                 continue;
@@ -161,7 +161,7 @@ async fn fill_and_free(disk: &Path) {
             load.wait_for_rejections().await;
             assert!(
                 tracking.run("run-1").await.unwrap().is_some(),
-                "reads go on"
+                "reads should still succeed"
             );
             std::fs::remove_file(disk.join("filler")).unwrap();
             load.wait_for_acks().await;
@@ -255,7 +255,7 @@ async fn disconnects_mid_transaction_lose_no_acknowledged_data_on_postgres() {
     );
 }
 
-on_each_database!(a_lock_that_somebody_holds_delays_writes_and_loses_none);
+on_each_database!(external_lock_delays_writes_without_losing_them);
 
 /// A backup or an administrator's session may hold one.
 async fn external_lock_delays_writes_without_losing_them(db: TestDatabase) {
@@ -275,7 +275,7 @@ async fn external_lock_delays_writes_without_losing_them(db: TestDatabase) {
             for _ in 0..20 {
                 assert!(
                     tracking.run("run-1").await.unwrap().is_some(),
-                    "reads go on"
+                    "reads should still succeed"
                 );
             }
             // Answers to what was committed before may still have been on their way.

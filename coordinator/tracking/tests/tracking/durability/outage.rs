@@ -22,7 +22,7 @@ async fn retry_while_unavailable<T>(operation: impl AsyncFn() -> Result<T, Track
         }
         assert!(
             started.elapsed() < Duration::from_secs(60),
-            "it never came back"
+            "timed out waiting for the store to recover"
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -100,7 +100,10 @@ async fn open_tolerates_outage_but_not_wrong_password_on_postgres() {
     // While the outage is known, a read fails at its first poll and a write gets the same stored error:
     // neither waits for a connection.
     let read = search_ids(&tracking, &newest(1, None)).now_or_never();
-    assert_eq!(read.expect("the read does not wait").err(), failure.err());
+    assert_eq!(
+        read.expect("the read should fail without waiting").err(),
+        failure.err()
+    );
     run_blocking(&server, Postgres::resume).await;
     retry_while_unavailable(async || append(&tracking, "w-1", &points_line(1, "a", 0, 1)).await)
         .await;
@@ -108,7 +111,7 @@ async fn open_tolerates_outage_but_not_wrong_password_on_postgres() {
 
     let wrong = Database::postgres(&url.replace("p%2F4ss", "wr0ng")).unwrap();
     let Err(failure) = Tracking::open(&wrong).await else {
-        panic!("a wrong password was taken");
+        panic!("a wrong password was accepted");
     };
     assert!(matches!(failure, TrackingError::Unusable(_)), "{failure}");
     assert!(!failure.to_string().contains("wr0ng"), "{failure}");

@@ -25,12 +25,12 @@ fn tamper(platform: &Platform, statement: &str) {
 
 fn verify(platform: &Platform, code: i32) -> Value {
     let verified = platform.cli(&["audit", "verify", "--json"]);
-    serde_json::from_str(verified.expect(code)).expect("a verdict")
+    serde_json::from_str(verified.expect(code)).expect("output should be JSON")
 }
 
 /// Waits until all that was done so far is in the books.
 fn wait_until_flushed(platform: &Platform) -> Value {
-    eventually("the books have every entry", || {
+    eventually("all audit entries are stored", || {
         Some(verify(platform, 0)).filter(|verdict| verdict["waiting"] == 0)
     })
 }
@@ -44,12 +44,12 @@ fn verify_reports_first_tampered_entry() {
     let intact = wait_until_flushed(&platform);
     assert_eq!(intact["holds"], true);
     let text = platform.cli(&["audit", "verify"]);
-    assert!(text.expect(0).contains("whole"), "{text:?}");
+    assert!(text.expect(0).contains("intact"), "{text:?}");
 
     let list = ["audit", "list", "--subject", "red", "--json"];
     let red = platform.cli(&list).json()["entries"][0].clone();
     assert_eq!(red["action"], "tenant.create", "{red:#}");
-    let number = red["sequence"].as_u64().expect("a number");
+    let number = red["sequence"].as_u64().expect("expected a number");
     tamper(
         &platform,
         "UPDATE audit SET actor = 'user:eve' WHERE subject = 'red'",
@@ -59,7 +59,7 @@ fn verify_reports_first_tampered_entry() {
     let text = platform.cli(&["audit", "verify"]);
     assert!(text.expect(1).contains("was changed"), "{text:?}");
 
-    let actor = red["actor"].as_str().expect("an actor");
+    let actor = red["actor"].as_str().expect("missing actor");
     let repair = format!("UPDATE audit SET actor = '{actor}' WHERE subject = 'red'");
     tamper(&platform, &repair);
     wait_until_flushed(&platform);
@@ -85,10 +85,12 @@ fn pending_entries_are_counted_and_chain_stays_valid() {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("python3");
+        .expect("failed to run python3");
     let mut line = String::new();
-    let stdout = holder.stdout.take().expect("its output");
-    BufReader::new(stdout).read_line(&mut line).expect("a line");
+    let stdout = holder.stdout.take().expect("stdout should be piped");
+    BufReader::new(stdout)
+        .read_line(&mut line)
+        .expect("failed to read a line");
     assert_eq!(line.trim(), "held");
     platform.cli(&["tenants", "create", "late"]).expect(0);
     let verdict = verify(&platform, 0);
@@ -96,12 +98,19 @@ fn pending_entries_are_counted_and_chain_stays_valid() {
     let list = ["audit", "list", "--subject", "late"];
     let listed = platform.cli(&list);
     assert!(
-        listed.expect(0).contains("1 more is on its way"),
+        listed
+            .expect(0)
+            .contains("1 entry is not yet in the database"),
         "{listed:?}"
     );
     drop(holder.stdin.take());
-    assert!(holder.wait().expect("it ends").success());
-    eventually("the entry is in the books", || {
+    assert!(
+        holder
+            .wait()
+            .expect("failed to wait for the process")
+            .success()
+    );
+    eventually("the audit entry is stored", || {
         let listed = platform.cli(&list);
         listed.expect(0).contains("tenant.create").then_some(())
     });
@@ -113,13 +122,13 @@ fn members_see_own_entries_and_admin_exports_all() {
     let platform = Platform::start();
     let created = platform.cli(&["tokens", "create", "--user", "ada", "--json"]);
     let created = created.json();
-    let secret = created["secret"].as_str().expect("a secret");
+    let secret = created["secret"].as_str().expect("missing token secret");
     let spec = json!({"name": "x", "command": ["true"], "tags": {"team": "nlp"}});
     let ada = platform.http().with_token(Some(secret));
     let body = json!({ "spec": spec });
     let submitted = ada
         .send_json("POST", "/v1/runs", "x", &body)
-        .expect("an answer");
+        .expect("request failed");
     let run = submitted.expect_ok()["run"]["id"].clone();
     wait_until_flushed(&platform);
 
@@ -136,7 +145,9 @@ fn members_see_own_entries_and_admin_exports_all() {
         let with_token = [&["--token", secret, "--json"], arguments].concat();
         let rejected = platform.cli(&with_token).error(3);
         assert_eq!(rejected["code"], "forbidden", "{rejected}");
-        let allowed = rejected["allowed"].as_str().expect("what is allowed");
+        let allowed = rejected["allowed"]
+            .as_str()
+            .expect("the error should list the allowed roles");
         assert!(allowed.contains("platform-admin"), "{rejected}");
     }
 
@@ -144,19 +155,22 @@ fn members_see_own_entries_and_admin_exports_all() {
     let entries: Vec<Value> = lines
         .expect(0)
         .lines()
-        .map(|line| serde_json::from_str(line).expect("an entry"))
+        .map(|line| serde_json::from_str(line).expect("invalid audit entry"))
         .collect();
     let numbers: Vec<u64> = entries
         .iter()
         .filter_map(|entry| entry["sequence"].as_u64())
         .collect();
     let all: Vec<u64> = (1..=entries.len() as u64).collect();
-    assert_eq!(numbers, all, "oldest first, and none is left out");
+    assert_eq!(numbers, all, "entries should be in order without gaps");
     let filter = ["--action", "run.submit", "--since", "1h"];
     let csv = platform.cli(&[&["audit", "export"], &filter[..]].concat());
     let csv = csv.expect(0);
     assert_eq!(csv.lines().count(), 2, "{csv}");
     assert!(csv.starts_with("entry,at,") && csv.contains(",user:ada@default,run.submit,run-1,"));
     let future = platform.cli(&["audit", "list", "--until", "2001-01-01"]);
-    assert!(future.expect(0).contains("nothing like that"), "{future:?}");
+    assert!(
+        future.expect(0).contains("no matching audit entries"),
+        "{future:?}"
+    );
 }

@@ -54,7 +54,7 @@ fn only_node_owner_and_tenant_admin_can_write_run_journal() {
     for (who, caller) in [("ada", &owner), ("eve", &lead), ("admin", &http)] {
         let (status, text) = append(caller, "agent-1-0", &format!("{who}-agent"));
         assert_eq!(status, 403, "{text}");
-        assert!(text.contains("is an agent's"), "{text}");
+        assert!(text.contains("is reserved for agents"), "{text}");
     }
     assert_eq!(append(&owner, "anything", "ada-name").0, 400);
     let tracked = owner.get(&format!("/v1/tracking/{run}"));
@@ -76,7 +76,11 @@ fn invalid_token_prints_login_hint_and_exits_with_3() {
     let file = platform.home().join("client.json");
     let mode =
         std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(&file).unwrap().permissions());
-    assert_eq!(mode & 0o777, 0o600, "the token is for its user alone");
+    assert_eq!(
+        mode & 0o777,
+        0o600,
+        "only the owner should have access to the token file"
+    );
     // `--url` alone does not carry the token of the file to a stranger.
     let other_server = platform.cli(&["--url", "http://127.0.0.1:9", "ps"]);
     assert_eq!(other_server.code, 3, "{other_server:?}");
@@ -125,7 +129,10 @@ fn invitation_link_gives_new_users_their_own_tokens() {
     platform.cli(&["tenants", "create", "nlp"]).expect(0);
     let invited = platform.cli(&["invite", "--tenant", "nlp", "--json"]);
     let invited = invited.json();
-    let link = invited["link"].as_str().expect("a link").to_owned();
+    let link = invited["link"]
+        .as_str()
+        .expect("missing invitation link")
+        .to_owned();
     let newcomer = |arguments: &[&str]| {
         let mut command = platform.command(arguments);
         finish(command.env("PLATFORM_HOME", platform.folder().join("newcomer")))
@@ -137,16 +144,19 @@ fn invitation_link_gives_new_users_their_own_tokens() {
     );
     newcomer(&["ps"]).expect(0);
     let taken = newcomer(&["login", &link, "--user", "ana"]);
-    assert!(taken.stderr.contains("has a user ana already"), "{taken:?}");
+    assert!(
+        taken.stderr.contains("already has a user named ana"),
+        "{taken:?}"
+    );
 
     // The books are written a moment later.
-    eventually("the audit tells who has joined and logged in", || {
+    eventually("the audit log records the invitation and login", || {
         let audit = platform.http().get("/v1/audit?limit=20");
         let entries = audit["entries"].as_array()?;
         let has_action = |action: &str| entries.iter().any(|entry| entry["action"] == action);
         (has_action("invitation.accept") && has_action("user.login")).then_some(())
     });
-    let id = invited["token"]["id"].as_str().expect("an id");
+    let id = invited["token"]["id"].as_str().expect("missing id");
     platform.cli(&["tokens", "revoke", id]).expect(0);
     newcomer(&["login", &link, "--user", "ben"]).expect(4);
 }

@@ -13,12 +13,15 @@ const SCRIPT: &str = "import engineersofai_platform as platform\n\
 
 pub fn set_secret_from_stdin(platform: &Platform, name: &str) {
     let path = platform.folder().join("value");
-    fs::write(&path, format!("{VALUE}\n")).expect("a file");
+    fs::write(&path, format!("{VALUE}\n")).expect("failed to write the file");
     let mut set = platform.command(&["secrets", "set", name]);
-    let output = set.stdin(File::open(&path).expect("the file")).output();
-    let output = String::from_utf8(output.expect("it starts").stdout).expect("text");
+    let output = set
+        .stdin(File::open(&path).expect("failed to open the file"))
+        .output();
+    let output = String::from_utf8(output.expect("failed to spawn the process").stdout)
+        .expect("output should be UTF-8");
     assert!(output.contains("--secret HF_TOKEN"), "{output}");
-    fs::remove_file(path).expect("it was there");
+    fs::remove_file(path).expect("failed to remove the file");
 }
 
 #[test]
@@ -46,7 +49,10 @@ fn secret_reaches_requesting_script_and_does_not_leak() {
             .args(["-rl", "-D", "skip", VALUE])
             .arg(&data),
     );
-    assert_eq!(found.stdout, "", "on no disk: {found:?}");
+    assert_eq!(
+        found.stdout, "",
+        "the secret was stored in plain text: {found:?}"
+    );
     for output in [
         platform.cli(&["secrets", "list", "--json"]),
         platform.cli(&["audit", "list", "--json"]),

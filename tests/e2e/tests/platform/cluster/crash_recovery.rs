@@ -137,7 +137,7 @@ fn repeated_crashes_neither_lose_nor_duplicate_runs() {
         let run = platform.wait_for_end(id);
         assert_eq!(
             run["spec"]["name"], expected.spec["name"],
-            "{id} is the run that was submitted"
+            "{id} should match the submitted spec"
         );
         assert_eq!(
             run["exit_code"].as_i64(),
@@ -146,15 +146,15 @@ fn repeated_crashes_neither_lose_nor_duplicate_runs() {
         );
         assert_eq!(run["attempts"].as_array().unwrap().len(), 1, "{run:#}");
         let mark = std::fs::read_to_string(marks.join(id)).unwrap();
-        assert_eq!(mark, format!("{id} 1\n"), "{id} ran exactly once");
+        assert_eq!(mark, format!("{id} 1\n"), "{id} should run exactly once");
     }
     let runs = platform.http().get("/v1/runs?limit=1000");
     let runs = runs["runs"].as_array().unwrap();
-    assert_eq!(runs.len() as u64, RUNS, "no submit made two runs");
+    assert_eq!(runs.len() as u64, RUNS, "each submit should create one run");
     assert_eq!(
         std::fs::read_dir(&marks).unwrap().count() as u64,
         RUNS,
-        "nothing else ran"
+        "only the submitted runs should have started"
     );
 
     let mut versions = Vec::new();
@@ -197,7 +197,10 @@ fn repeated_crashes_neither_lose_nor_duplicate_runs() {
     }
     versions.sort_unstable();
     let expected: Vec<u64> = (1..=versions.len() as u64).collect();
-    assert_eq!(versions, expected, "every version was given once");
+    assert_eq!(
+        versions, expected,
+        "model versions should be unique and consecutive"
+    );
 
     assert_costs_consistent(&platform, runs);
     println!(

@@ -17,11 +17,11 @@ fn rejects_second_instance_on_same_data_folder() {
     let data = platform.home().join("data");
     assert!(
         second.stderr.contains(&data.display().to_string()),
-        "names the folder: {second:?}"
+        "the error should name the folder: {second:?}"
     );
     assert!(
         second.stderr.contains("hint:"),
-        "says what to do: {second:?}"
+        "the error should have a hint: {second:?}"
     );
     platform.cli(&["whoami"]).expect(0);
 }
@@ -47,7 +47,7 @@ fn rejects_busy_port_public_address_and_invalid_devices() {
     assert!([1, 2].contains(&rejected.code), "{rejected:?}");
     assert!(
         rejected.stderr.contains("8xA100-80G"),
-        "shows how it is written: {rejected:?}"
+        "the error should show an example: {rejected:?}"
     );
 }
 
@@ -93,7 +93,7 @@ fn restart_preserves_tokens_runs_policy_and_costs() {
         "next",
         &json!({"name": "n", "command": ["true"], "tags": {"team": "a", "project": "b"}}),
     );
-    assert_eq!(next, "run-2", "numbers go on");
+    assert_eq!(next, "run-2", "run ids should continue after a restart");
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn ctrl_c_detaches_without_stopping_run() {
     assert_eq!(code(output.status), 130, "{stderr}");
     assert!(
         stderr.contains("platform logs -f run-1"),
-        "the way back: {stderr}"
+        "should show how to reattach: {stderr}"
     );
     // Its words may be here before the word that it runs.
     platform.wait_for("run-1", &["running"]);
@@ -295,7 +295,7 @@ fn full_disk_is_reported_and_loses_no_acknowledged_data() {
     platform.wait_for_end(&before);
 
     let filler = fill(small.path());
-    let rejected = eventually("submits are refused", || {
+    let rejected = eventually("submits are rejected", || {
         let reply = platform
             .http()
             .send_json("POST", "/v1/runs", "during", &spec("during"))
@@ -314,10 +314,14 @@ fn full_disk_is_reported_and_loses_no_acknowledged_data() {
         cli.stderr.to_lowercase().contains("disk") || cli.stderr.contains("space"),
         "{cli:?}"
     );
-    assert_eq!(platform.run(&before)["state"], "succeeded", "reads go on");
+    assert_eq!(
+        platform.run(&before)["state"],
+        "succeeded",
+        "reads should still work"
+    );
 
     std::fs::remove_file(&filler).unwrap();
-    let after = eventually("submits are taken again", || {
+    let after = eventually("submits are accepted again", || {
         let reply = platform
             .http()
             .send_json("POST", "/v1/runs", "after", &spec("after"))
@@ -356,7 +360,10 @@ fn fill(disk: &Path) -> PathBuf {
     let filler = disk.join("filler");
     let script = format!("head -c 200m /dev/zero > {}", filler.display());
     let filled = finish(Command::new("sh").arg("-c").arg(script));
-    assert_ne!(filled.code, 0, "the disk is full");
+    assert_ne!(
+        filled.code, 0,
+        "the write should fail once the disk is full"
+    );
     filler
 }
 
@@ -393,10 +400,10 @@ fn node_with_full_disk_is_unschedulable_but_keeps_its_runs() {
     platform.wait_for(&running, &["running"]);
 
     let filler = fill(&folder);
-    eventually("the node says what is wrong and what to do", || {
+    eventually("the node reports the full disk with a hint", || {
         let shown = platform.cli(&["nodes", "show", "small"]);
         let shown = shown.expect(0);
-        (shown.contains("unfit") && shown.contains("make room there")).then_some(())
+        (shown.contains("unfit") && shown.contains("free up space")).then_some(())
     });
     let next = platform.submit("next", &spec("next", "exit 0".to_owned()));
     let next = platform.wait_for_end(&next);

@@ -84,7 +84,7 @@ fn container_of_dead_agent_stops_before_run_restarts_elsewhere() {
     let status = || on_node("docker inspect --format {{.State.Status}} $container");
     assert_eq!(status().expect(0), "running\n");
     signal(node.pid(), Signal::KILL);
-    let again = eventually("it runs elsewhere", || {
+    let again = eventually("the run restarts on another node", || {
         let run = platform.run(&run);
         run["attempts"][1]["started_us"].is_u64().then_some(run)
     });
@@ -92,7 +92,7 @@ fn container_of_dead_agent_stops_before_run_restarts_elsewhere() {
     let ended = on_node(
         r#"date --date "$(docker inspect --format {{.State.FinishedAt}} $container)" +%s%6N"#,
     );
-    let ended_us: u64 = ended.expect(0).trim().parse().expect("a time");
+    let ended_us: u64 = ended.expect(0).trim().parse().expect("invalid timestamp");
     let started_us = again["attempts"][1]["started_us"].as_u64();
     assert!(Some(ended_us) < started_us, "{ended_us}: {again:#}");
     on_node("docker rm $container").expect(0);
@@ -113,7 +113,7 @@ fn kill_launcher(node: &SecondNode) {
             killed += 1;
         }
     }
-    assert_eq!(killed, 1, "one launcher for each node");
+    assert_eq!(killed, 1, "expected exactly one launcher per node");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn respawned_launcher_enforces_lease() {
     let platform = platform();
     let (_proxy, node) = join(&platform, "anew");
     // There is one since the agent's start; the run brings another.
-    eventually("the first launcher is there", || {
+    eventually("the first launcher has started", || {
         node.data()
             .join("launcher/launcher.sock")
             .exists()

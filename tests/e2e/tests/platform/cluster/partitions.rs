@@ -114,7 +114,7 @@ fn history_is_linearizable_under_leader_faults() {
             let leader = cluster.leader();
             let started = Instant::now();
             fault.inject(&mut cluster, leader);
-            eventually(&format!("{fault:?}: another leads"), || {
+            eventually(&format!("{fault:?}: a new leader is elected"), || {
                 let new_leader = cluster.status()?["leader"].as_u64()?;
                 (new_leader != leader).then_some(())
             });
@@ -132,14 +132,15 @@ fn history_is_linearizable_under_leader_faults() {
             cluster.wait_until_caught_up(leader);
             let recovered = started.elapsed();
             println!(
-                "{fault:?}: another led after {elected:.1?}, all were served after {served:.1?}, all well after {recovered:.1?}"
+                "{fault:?}: new leader after {elected:.1?}, all clients served after {served:.1?}, recovered \
+                 after {recovered:.1?}"
             );
         }
     });
     let calls = history.calls();
     println!("{} calls", calls.len());
     linearizability::check(&calls)
-        .unwrap_or_else(|reason| panic!("no order explains it: {reason}"));
+        .unwrap_or_else(|reason| panic!("history is not linearizable: {reason}"));
     for run in &runs {
         eventually(&format!("{run} has succeeded"), || {
             let state = state(&cluster, run)?;

@@ -63,7 +63,7 @@ fn runs_execute_and_are_charged_once_across_leader_kills() {
             runs.push(submit(&cluster, &name, &script));
         }
         cluster.kill(leader);
-        assert_ne!(cluster.leader(), leader, "another leads");
+        assert_ne!(cluster.leader(), leader, "a new leader should be elected");
         cluster.restart(leader);
     }
     for run in &runs {
@@ -125,7 +125,7 @@ fn join_requires_matching_token_and_removed_coordinator_is_replaceable() {
     let other = (1..=3).find(|id| *id != leader).unwrap();
     let removed = cluster.cli(&["cluster", "remove", &other.to_string(), "--yes"]);
     removed.expect(0);
-    let left = eventually("two are left", || {
+    let left = eventually("two coordinators remain", || {
         let status = cluster.status()?;
         let left = status["coordinators"].as_array()?.len();
         (left == 2).then_some(left)
@@ -168,7 +168,7 @@ fn sdk_fails_over_between_coordinators_over_tls() {
     assert!(output.stdout.starts_with("(200,"), "{output:?}");
     assert!(
         output.stdout.contains("(201,"),
-        "a copy of nothing: {output:?}"
+        "uploading an empty blob should succeed: {output:?}"
     );
     let without_ca = run_script("server.authority = None");
     assert!(without_ca.stderr.contains("Unreachable"), "{without_ca:?}");
@@ -181,7 +181,7 @@ fn last_coordinator_reports_quorum_loss_and_recovers_with_force() {
     let leader = cluster.leader();
     let survivor = (1..=3).find(|id| *id != leader).unwrap();
     // A majority has the tenant, which need not be this one yet.
-    eventually("the survivor has all", || {
+    eventually("the survivor has caught up", || {
         (cluster.status_of(survivor)?["behind_entries"] == 0).then_some(())
     });
     cluster.kill(leader);
@@ -227,7 +227,7 @@ fn restored_snapshot_preserves_tokens_and_runs() {
     let mut cluster = Cluster::start(1);
     cluster.join_node("node-7", "4xA100-80G");
     let run = submit(&cluster, "kept", "true");
-    eventually("it has succeeded", || {
+    eventually("the run has succeeded", || {
         (state(&cluster, &run)? == "succeeded").then_some(())
     });
     let file = cluster.folder().join("backup");
@@ -273,7 +273,10 @@ fn agent_install_is_atomic_and_rejoins_with_only_a_token() {
     };
     let install = |extra_args: &[&str]| install_with(&token(), extra_args);
     install(&[]).expect(2);
-    assert!(!machine.exists(), "nobody knew where the coordinators are");
+    assert!(
+        !machine.exists(),
+        "nothing should be installed without a coordinator URL"
+    );
     let url = cluster.url(1);
     // Under another name nobody would listen to it: the same command again is told so, too.
     let used = token();
@@ -282,7 +285,7 @@ fn agent_install_is_atomic_and_rejoins_with_only_a_token() {
         mismatch.expect(2);
         assert!(mismatch.stderr.contains("--node node-7"), "{mismatch:?}");
     }
-    assert!(!machine.join("etc").exists(), "nothing is installed");
+    assert!(!machine.join("etc").exists(), "nothing should be installed");
     install_with(&used, &["--url", &url]).expect(0);
 
     let membership_file =
@@ -323,10 +326,11 @@ fn node_rejoins_after_crash_during_certificate_renewal() {
             cluster.restart_agent(1, Some(("PLATFORM_CRASH_AT", &crash_point)));
             eventually(&crash_point, || cluster.has_agent_exited(1).then_some(()));
             cluster.restart_agent(1, None);
-            eventually(&format!("{crash_point}: it is certified anew"), || {
-                (certified_us() >= now_us).then_some(())
-            });
-            eventually(&format!("{crash_point}: it is heard"), || {
+            eventually(
+                &format!("{crash_point}: the certificate is renewed"),
+                || (certified_us() >= now_us).then_some(()),
+            );
+            eventually(&format!("{crash_point}: the node sends heartbeats"), || {
                 let nodes = cluster.cli(&["nodes", "list", "--json"]).json();
                 let heartbeat_age_ms = nodes["nodes"][0]["heard_ago_ms"].as_u64()?;
                 (heartbeat_age_ms < 3_000).then_some(())

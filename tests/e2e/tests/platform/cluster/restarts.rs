@@ -55,7 +55,7 @@ impl ProcessPair {
         let mut command = self.home.command(&["coordinator", "--listen", listen]);
         command.envs(self.database.iter().map(|url| ("PLATFORM_DATABASE", url)));
         self.coordinator = Some(spawn(&self.home, &mut command));
-        eventually("the coordinator answers", || {
+        eventually("the coordinator responds", || {
             self.home.load_client_config()?;
             self.http()
                 .send("GET", "/v1/whoami", None, b"")
@@ -179,7 +179,11 @@ fn node_can_be_cordoned_drained_and_uncordoned() {
     );
     let explained = cli(&["runs", "explain", &queued, "--json"]).json();
     assert_eq!(explained["tier"], "waiting-for-capacity", "{explained:#}");
-    assert_eq!(pair.home.run(&id)["state"], "running", "what runs goes on");
+    assert_eq!(
+        pair.home.run(&id)["state"],
+        "running",
+        "cordoning should not stop active runs"
+    );
     let dry = cli(&["nodes", "drain", "node-7", "--dry-run", "--json"]).json();
     assert_eq!(dry["affected_runs"], json!([id]));
     assert_eq!(pair.home.run(&id)["state"], "running");
@@ -222,16 +226,16 @@ fn runs_continue_during_database_outage_and_ledger_catches_up() {
     let rejected = pair.home.cli(&["cost", "--by", "team", "--json"]).error(6);
     assert_eq!(rejected["code"], "unavailable", "{rejected:#}");
     assert!(
-        rejected["hint"].as_str().unwrap().contains("runs go on"),
+        rejected["hint"].as_str().unwrap().contains("runs continue"),
         "{rejected:#}"
     );
 
     server.resume();
-    eventually("the books have both runs", || {
+    eventually("the ledger has both runs", || {
         let runs = server.sql(&database, "SELECT COUNT(DISTINCT run) FROM ledger");
         (runs.expect(0).trim() == "2").then_some(())
     });
-    eventually("they are read again", || {
+    eventually("the cost report is available again", || {
         (pair.home.cli(&["cost", "--by", "team"]).code == 0).then_some(())
     });
     let log = pair.home.log();

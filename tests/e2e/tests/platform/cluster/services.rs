@@ -19,9 +19,11 @@ struct NotifySocket(UnixDatagram);
 
 impl NotifySocket {
     fn listen(folder: &Path) -> Self {
-        let socket = UnixDatagram::bind(folder.join("notify")).expect("a socket");
+        let socket = UnixDatagram::bind(folder.join("notify")).expect("failed to bind the socket");
         let timeout = Some(Duration::from_secs(60));
-        socket.set_read_timeout(timeout).expect("a time-out");
+        socket
+            .set_read_timeout(timeout)
+            .expect("failed to set the timeout");
         Self(socket)
     }
 
@@ -29,7 +31,10 @@ impl NotifySocket {
     fn wait_for(&self, expected: &str) {
         let mut buffer = [0; 256];
         loop {
-            let length = self.0.recv(&mut buffer).expect("it says something in time");
+            let length = self
+                .0
+                .recv(&mut buffer)
+                .expect("timed out waiting for a notification");
             if String::from_utf8_lossy(&buffer[..length]).contains(expected) {
                 return;
             }
@@ -57,7 +62,7 @@ fn agent_reloads_settings_without_interrupting_runs() {
     ]);
     let token = created.json()["secret"]
         .as_str()
-        .expect("a secret")
+        .expect("missing token secret")
         .to_owned();
     let path = platform.folder().join("agent.toml");
     let data = platform.folder().join("rig");
@@ -67,11 +72,11 @@ fn agent_reloads_settings_without_interrupting_runs() {
             platform.url(),
             data.display()
         );
-        fs::write(&path, text).expect("written");
+        fs::write(&path, text).expect("failed to write the file");
     };
     settings("one");
     let notify = NotifySocket::listen(platform.folder());
-    let log = fs::File::create(platform.folder().join("rig.log")).expect("a log");
+    let log = fs::File::create(platform.folder().join("rig.log")).expect("failed to open the log");
     let mut command = platform.command(&["agent", "--config"]);
     command
         .arg(&path)
@@ -81,7 +86,7 @@ fn agent_reloads_settings_without_interrupting_runs() {
         .stderr(log)
         .stdout(Stdio::null())
         .spawn();
-    let agent = KillOnDrop(agent.expect("started"));
+    let agent = KillOnDrop(agent.expect("failed to spawn the process"));
     notify.wait_for("READY=1");
     notify.wait_for("WATCHDOG=1");
     let node = || {
@@ -101,14 +106,14 @@ fn agent_reloads_settings_without_interrupting_runs() {
     settings("two");
     signal(agent.0.id(), Signal::HUP);
     notify.wait_for("READY=1");
-    eventually("the node says its new rack", || {
+    eventually("the node reports its new rack", || {
         (node()["rack"] == "two").then_some(())
     });
     // What is not understood changes nothing.
-    fs::write(&path, "pol = 1\n").expect("written");
+    fs::write(&path, "pol = 1\n").expect("failed to write the file");
     signal(agent.0.id(), Signal::HUP);
     let log_path = platform.folder().join("rig.log");
-    eventually("it says what is wrong", || {
+    eventually("the agent logs the invalid setting", || {
         fs::read_to_string(&log_path)
             .ok()?
             .contains("has no setting `pol`")
@@ -138,16 +143,17 @@ fn agent_install_is_idempotent_and_preserves_manual_edits() {
     assert_eq!(outcomes(&platform, &root, &[]), ["unchanged"; 8]);
     // A machine that restarts services after upgrades leaves the one alone in which runs live.
     let restarts = root.join("etc/needrestart/conf.d");
-    fs::create_dir_all(&restarts).expect("a folder");
+    fs::create_dir_all(&restarts).expect("failed to create a folder");
     assert_eq!(
         outcomes(&platform, &root, &[]).last().map(String::as_str),
         Some("written")
     );
-    let exempt = fs::read_to_string(restarts.join("engineersofai-platform.conf")).expect("written");
+    let exempt = fs::read_to_string(restarts.join("engineersofai-platform.conf"))
+        .expect("failed to read the file");
     assert!(exempt.contains("platform-watchdog"), "{exempt}");
-    fs::remove_dir_all(&restarts).expect("removed");
+    fs::remove_dir_all(&restarts).expect("failed to remove the folder");
     let settings = root.join("etc/engineersofai-platform/agent.toml");
-    let read = || fs::read_to_string(&settings).expect("settings");
+    let read = || fs::read_to_string(&settings).expect("failed to read the settings");
     assert!(read().contains("\nnode = \"rig\"\n"), "{}", read());
     let other = ["--pool", "a100"];
     let with_settings = |outcome: &str| {
@@ -167,13 +173,19 @@ fn agent_install_is_idempotent_and_preserves_manual_edits() {
         let done = finish(command.arg(&root).args(extra_args));
         done.expect(0).to_owned()
     };
-    let root_warning = "runs without an image are processes of root here";
+    let root_warning = "runs without an image run as root on this node";
     assert!(install(&[]).contains(root_warning));
     assert!(!install(&["--containers-only", "--replace"]).contains(root_warning));
     assert!(read().contains("\ncontainers_only = true\n"));
-    assert!(!install(&[]).contains(root_warning), "what is kept counts");
+    assert!(
+        !install(&[]).contains(root_warning),
+        "the existing setting should suppress the warning"
+    );
     let another = install(&["--rack", "r0", "--replace"]);
-    assert!(!another.contains(root_warning), "what stays counts, too");
+    assert!(
+        !another.contains(root_warning),
+        "the setting should survive --replace"
+    );
     let one_more = ["--rack", "r1", "--replace"];
     assert_eq!(
         outcomes(&platform, &root, &one_more),
@@ -186,22 +198,25 @@ fn agent_install_is_idempotent_and_preserves_manual_edits() {
     );
     // Of a coordinator's or a gateway's unit it says that it is another, and leaves it.
     let unit = root.join("etc/systemd/system/platform-gateway.service");
-    fs::write(&unit, "# ours").expect("written");
+    fs::write(&unit, "# ours").expect("failed to write the file");
     let output = install(&["--replace"]);
     assert!(
-        output.contains("gateway.service is not as this"),
+        output.contains("gateway.service differs from this"),
         "{output}"
     );
-    assert_eq!(fs::read(&unit).expect("a unit"), b"# ours");
+    assert_eq!(
+        fs::read(&unit).expect("failed to read the unit file"),
+        b"# ours"
+    );
     // With settings that the newer program does not understand, the older one runs on.
     let program = root.join("usr/local/bin/platform");
-    fs::write(&program, "an older one").expect("written");
-    fs::write(&settings, "pol = \"a100\"").expect("written");
+    fs::write(&program, "an older one").expect("failed to write the file");
+    fs::write(&settings, "pol = \"a100\"").expect("failed to write the file");
     let mut command = platform.command(&["agent", "install", "--root"]);
     let rejected = finish(command.arg(&root));
     rejected.expect(2);
     assert!(rejected.stderr.contains("`pol`"), "{rejected:?}");
-    let left = fs::read(&program).expect("a program");
+    let left = fs::read(&program).expect("failed to read the binary");
     assert_eq!(left, b"an older one");
 }
 
@@ -222,18 +237,20 @@ fn systemd_units_are_valid_and_within_exposure_limits() {
     if !preconditions::has_program("systemd-analyze") {
         return skip("no systemd-analyze");
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("failed to create a folder");
     let units = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/systemd");
     for (name, max_exposure) in MAX_EXPOSURE {
-        let text = fs::read_to_string(units.join(format!("{name}.service"))).expect("a unit");
+        let text = fs::read_to_string(units.join(format!("{name}.service")))
+            .expect("failed to read the unit file");
         let unit = folder.path().join(format!("{name}.service"));
         let here = text.replace("/usr/local/bin/platform", &binary().display().to_string());
-        fs::write(&unit, here).expect("written");
-        let verified = analyze(&["verify"], &unit).expect("verified");
+        fs::write(&unit, here).expect("failed to write the file");
+        let verified = analyze(&["verify"], &unit).expect("failed to run systemd-analyze");
         let output = String::from_utf8_lossy(&verified.stderr).into_owned();
         let warnings = output.lines().filter(|line| line.contains(name));
         assert_eq!(warnings.collect::<Vec<_>>(), [] as [&str; 0]);
-        let analysis = analyze(&["security", "--offline=true"], &unit).expect("judged");
+        let analysis =
+            analyze(&["security", "--offline=true"], &unit).expect("failed to run systemd-analyze");
         let output = String::from_utf8_lossy(&analysis.stdout).into_owned();
         let level = output.lines().last().and_then(|line| line.split_once(": "));
         let level = level.and_then(|(_, rest)| rest.split(' ').next()?.parse::<f64>().ok());
@@ -250,14 +267,15 @@ fn doctor_detects_driver_and_suggests_fixes() {
     let boards = [1, 2].map(
         |number| json!({"uuid": format!("GPU-{number}"), "name": "Tesla T4", "memory_mib": 15_360}),
     );
-    let driver = Driver::new(&json!({ "devices": boards })).expect("the library was built");
+    let driver =
+        Driver::new(&json!({ "devices": boards })).expect("failed to set up the fake NVML library");
     let platform = Platform::prepare(Options::default());
     let mut command =
         platform.command(&["agent", "doctor", "--json", "--url", "https://127.0.0.1:1"]);
     let ended = finish(command.env("LD_LIBRARY_PATH", driver.folder()));
-    let findings: Value = serde_json::from_str(ended.expect(1)).expect("JSON");
+    let findings: Value = serde_json::from_str(ended.expect(1)).expect("output should be JSON");
     let found = |what: &str| {
-        let findings = findings["findings"].as_array().expect("findings");
+        let findings = findings["findings"].as_array().expect("missing findings");
         findings
             .iter()
             .find(|finding| finding["what"] == what)
@@ -283,7 +301,7 @@ fn doctor_diagnoses_unusual_gpus() {
     for (name, driver, devices, what, remedy) in unusual_machines() {
         let mut command = platform.command(&["agent", "doctor", "--json"]);
         let ended = finish(command.env("LD_LIBRARY_PATH", driver.folder()));
-        let output: Value = serde_json::from_str(&ended.stdout).expect("JSON");
+        let output: Value = serde_json::from_str(&ended.stdout).expect("output should be JSON");
         let findings = output["findings"].as_array().into_iter().flatten();
         let gpus: Vec<&Value> = findings.filter(|one| one["what"] == "GPUs").collect();
         if what.is_empty() {
@@ -291,7 +309,7 @@ fn doctor_diagnoses_unusual_gpus() {
             continue;
         }
         let [finding] = gpus[..] else {
-            panic!("{name}: not one finding: {output:#}");
+            panic!("{name}: expected exactly one finding: {output:#}");
         };
         let assert_contains = |field: &str, expected: &str| {
             let text = finding[field].as_str().unwrap_or_default();
@@ -319,7 +337,7 @@ rmdir "/sys/fs/cgroup/$0/launcher" "/sys/fs/cgroup/$0"
 
 #[test]
 fn launcher_moves_to_leaf_of_delegated_cgroup() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("failed to create a folder");
     let group = format!("platform-test-{}", std::process::id());
     let in_mount_namespace = |script: &str| {
         let mut command = Command::new("unshare");
@@ -339,8 +357,8 @@ fn launcher_moves_to_leaf_of_delegated_cgroup() {
         .args(["launcher", "--service", "--socket"])
         .arg(folder.path().join("launcher.sock"))
         .spawn()
-        .expect("a process");
-    let taken = eventually("it says where runs have their groups", || {
+        .expect("failed to spawn the process");
+    let taken = eventually("the launcher reports the parent cgroup for runs", || {
         let output = fs::read_to_string(folder.path().join("launcher.group")).ok();
         match output {
             Some(output) => Some(Ok(output)),
@@ -349,10 +367,10 @@ fn launcher_moves_to_leaf_of_delegated_cgroup() {
     });
     let own = fs::read_to_string(format!("/proc/{}/cgroup", launcher.id()));
     let _ = launcher.kill();
-    let ended = launcher.wait().expect("it ends");
+    let ended = launcher.wait().expect("failed to wait for the process");
     let removed = finish(&mut in_mount_namespace(REMOVE_CGROUP));
     assert_eq!(taken, Ok(format!("/sys/fs/cgroup/{group}")), "{ended}");
-    let own = own.expect("it lived");
+    let own = own.expect("failed to read the launcher's cgroup");
     assert!(own.contains(&format!("0::/{group}/launcher\n")), "{own}");
     removed.expect(0);
 }

@@ -31,13 +31,16 @@ fn policy_changes(cluster: &Cluster) -> Vec<String> {
     verify_audit_log(cluster);
     let list = ["audit", "list", "--action", "policy.set", "--json"];
     let listed = cluster.cli(&list).json();
-    let entries = listed["entries"].as_array().expect("entries").iter();
+    let entries = listed["entries"]
+        .as_array()
+        .expect("missing entries")
+        .iter();
     entries.map(|entry| entry["detail"].to_string()).collect()
 }
 
 /// Waits until the audit has every entry, and checks the chain.
 fn verify_audit_log(cluster: &Cluster) {
-    eventually("the audit has every entry", || {
+    eventually("all audit entries are stored", || {
         let verified = cluster.cli(&["audit", "verify", "--json"]);
         let verdict: Value = serde_json::from_str(&verified.stdout).ok()?;
         assert_eq!(verdict["holds"], true, "{verdict:#}");
@@ -49,8 +52,8 @@ fn verify_audit_log(cluster: &Cluster) {
 #[ignore = "needs the program of an earlier release: tests/released/upgrade builds it, and runs this"]
 fn rolling_upgrade_preserves_active_runs_and_audit_log() {
     let earlier = std::env::var_os("PLATFORM_EARLIER").map(PathBuf::from);
-    let earlier = earlier.expect("PLATFORM_EARLIER names the program of an earlier release");
-    let server = Postgres::start().expect("PostgreSQL, for the audit in one place");
+    let earlier = earlier.expect("PLATFORM_EARLIER must point to the binary of an earlier release");
+    let server = Postgres::start().expect("PostgreSQL is required for a shared audit log");
     let mut cluster = Cluster::start_with_binary(&earlier, 3, Some(server.database()));
     cluster.join_node("node-1", "2xA100-80G");
     cluster.join_node("node-2", "2xA100-80G");
@@ -64,7 +67,7 @@ fn rolling_upgrade_preserves_active_runs_and_audit_log() {
             go.display()
         );
         let run = submit(cluster, name, &script);
-        eventually("it runs", || marker.is_dir().then_some(()));
+        eventually("the run has started", || marker.is_dir().then_some(()));
         run
     };
     // One GPU is left for what runs between the steps.
@@ -79,7 +82,7 @@ fn rolling_upgrade_preserves_active_runs_and_audit_log() {
         // People upgrade their own program last.
         cluster.upgrade_to(earlier.clone());
         cluster.wait_until_caught_up(id);
-        let price = 1 + u32::try_from(id).expect("a small number");
+        let price = 1 + u32::try_from(id).expect("id should fit in u32");
         ended.push(exercise_cluster(
             &cluster,
             &format!("coordinator-{id}"),
@@ -99,7 +102,7 @@ fn rolling_upgrade_preserves_active_runs_and_audit_log() {
         assert_eq!(state(&cluster, run).as_deref(), Some("running"), "{run}");
     }
 
-    fs::write(&go, "").expect("a file");
+    fs::write(&go, "").expect("failed to write the file");
     for run in &live {
         wait_for_success(&cluster, run);
     }

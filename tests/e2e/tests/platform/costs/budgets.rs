@@ -7,7 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 fn now_us() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(now.expect("after 1970").as_micros()).expect("before 500000")
+    u64::try_from(now.expect("the clock should be after 1970").as_micros())
+        .expect("the timestamp should fit in u64")
 }
 
 fn long_run(platform: &Platform, key: &str, tags: &Value) -> String {
@@ -31,7 +32,7 @@ fn scheduled_price_applies_only_from_its_start_time() {
     platform
         .http()
         .send_json("PUT", "/v1/policy", "price", &policy)
-        .expect("an answer")
+        .expect("request failed")
         .expect_ok();
     // Nobody does anything: the moment comes by itself, under the run that goes on.
     let rates = eventually("two prices were charged", || {
@@ -60,8 +61,8 @@ fn scheduled_price_applies_only_from_its_start_time() {
         &[
             "A100-80G",
             "2020-01-01 UTC",
-            "has passed",
-            "leave out --from",
+            "is in the past",
+            "omit --from",
         ],
     );
     let set = ["policy", "set", "--price", "T4-16G=0.5", "--from"];
@@ -109,7 +110,7 @@ fn exhausted_budget_blocks_new_runs_but_not_active_ones() {
         )
         .json();
     assert_eq!(dry_run["holds_back"], json!([queued]), "{dry_run:#}");
-    assert_eq!(dry_run["state"], "stopped", "what was spent before counts");
+    assert_eq!(dry_run["state"], "stopped", "earlier spending should count");
     let none = platform.cli(&["budgets", "list"]);
     assert!(none.expect(0).contains("no budgets"), "{none:?}");
 
@@ -139,7 +140,7 @@ fn exhausted_budget_blocks_new_runs_but_not_active_ones() {
     assert_eq!(
         platform.run(&queued)["state"],
         "queued",
-        "room is not money"
+        "the budget should block the run despite free GPUs"
     );
 
     // The ledger says the same, to the last millionth.
@@ -149,7 +150,7 @@ fn exhausted_budget_blocks_new_runs_but_not_active_ones() {
     let row = cost["rows"]
         .as_array()
         .and_then(|rows| rows.iter().find(|row| row["key"] == "nlp"))
-        .expect("nlp has spent");
+        .expect("the report should have a row for nlp");
     assert_eq!(row["cost_micro"], spent["spent_micro"]);
 
     // What is not named stays: it still stops, only later.

@@ -41,7 +41,10 @@ fn set_clock(platform: &Platform, to_s: i64) {
 /// A platform of two GPUs whose clock is a day before the last of October.
 fn platform_in_october() -> Platform {
     let library = binary().with_file_name("libfake_clock.so");
-    assert!(library.exists(), "cargo build --workspace --lib");
+    assert!(
+        library.exists(),
+        "libfake_clock.so not found: run `cargo build --workspace --lib`"
+    );
     let mut platform = Platform::prepare(Options {
         devices: vec!["2xA100-80G".to_owned()],
         ..Options::default()
@@ -75,7 +78,7 @@ fn run_across(platform: &Platform, at_s: i64) {
     }
     // Until a little after, because a node measures less time than the coordinator.
     let after = format!("/v1/cost?since_us={}", at_s * 1_000_000 + 500_000);
-    eventually("the moment has passed", || {
+    eventually("the clock has passed the boundary", || {
         (platform.http().send("GET", &after, None, b"").ok()?.status == 200).then_some(())
     });
     for run in &runs {

@@ -75,7 +75,7 @@ fn idle_run_is_warned_then_stopped_unless_justified() {
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
-        .expect("a reader of the log");
+        .expect("failed to spawn the process");
 
     // Nothing is read, so nothing idles; then all is idle.
     assert_eq!(platform.run(&demo)["idle"], Value::Null);
@@ -83,12 +83,12 @@ fn idle_run_is_warned_then_stopped_unless_justified() {
         &readings,
         r#"{"*": {"used_percent": 0, "memory_used_mib": 450}}"#,
     )
-    .expect("written");
+    .expect("failed to write the file");
     let warning = wait_for_warning(&platform, &demo);
     let detail = warning["detail"].as_str().unwrap_or_default();
     assert!(
-        detail.starts_with("its GPUs idle since ")
-            && detail.contains(" USD until now; stopped at "),
+        detail.starts_with("GPUs idle since ")
+            && detail.contains(" USD so far; will be stopped at "),
         "{detail}"
     );
     assert!(warning["idle"]["cost_micro"].as_u64().unwrap_or(0) > 0);
@@ -134,28 +134,30 @@ fn idle_run_is_warned_then_stopped_unless_justified() {
     );
     assert!(
         saved.exists(),
-        "it was given its signal and its time to save"
+        "the run should get SIGTERM and a grace period"
     );
     assert_eq!(
         ended["attempts"].as_array().map(Vec::len),
         Some(1),
-        "not queued again"
+        "the run should not be requeued"
     );
 
     // Whoever reads the run's own log is told too, once of each, while it follows and afterwards.
-    let followed = following.wait_with_output().expect("the log ends");
+    let followed = following
+        .wait_with_output()
+        .expect("failed to wait for the process");
     let followed = String::from_utf8_lossy(&followed.stdout).into_owned();
     let notices = followed
         .lines()
         .filter(|line| line.starts_with("[platform: "));
     let notices: Vec<&str> = notices.collect();
     let [warning, stop] = notices.as_slice() else {
-        panic!("not a warning and a stop: {followed}");
+        panic!("expected one warning and one stop notice: {followed}");
     };
     assert!(
         warning.starts_with(&format!(
-            "[platform: the GPUs of {forgotten} have idled since "
-        )) && warning.contains(" USD until now; the run is stopped at ")
+            "[platform: the GPUs of {forgotten} have been idle since "
+        )) && warning.contains(" USD so far; the run will be stopped at ")
             && warning.ends_with(&format!("platform runs justify {forgotten} --reason TEXT]")),
         "{warning}"
     );
@@ -173,13 +175,17 @@ fn idle_run_is_warned_then_stopped_unless_justified() {
         "{}",
         listed.expect(0)
     );
-    assert_eq!(platform.run(&demo)["state"], "running", "justified");
+    assert_eq!(
+        platform.run(&demo)["state"],
+        "running",
+        "a justified run should keep running"
+    );
     // Memory that is half full is use, whatever the compute does.
     fs::write(
         &readings,
         r#"{"*": {"used_percent": 0, "memory_used_mib": 41000}}"#,
     )
-    .expect("written");
+    .expect("failed to write the file");
     eventually("the run is in use again", || {
         (platform.run(&demo)["idle"] == Value::Null).then_some(())
     });

@@ -101,7 +101,9 @@ fn action(info_string: &str, text: String, reasons: &[&str]) -> Result<Action, S
                 .contains(&reason)
                 .then_some(Action::Check(text))
                 .ok_or_else(|| {
-                    format!("the fence says {attribute:?}; a block may need one of {reasons:?}")
+                    format!(
+                        "invalid fence attribute {attribute:?}: `needs=` must be one of {reasons:?}"
+                    )
                 })
         }
         ("text", _)
@@ -128,7 +130,7 @@ fn exchanges(text: &str) -> Result<Vec<Exchange>, String> {
         }
         let last = exchanges
             .last_mut()
-            .ok_or("a console block begins with `$ `")?;
+            .ok_or("a console block must start with `$ `")?;
         if last.command.ends_with('\\') {
             last.command = format!("{}\n{line}", last.command);
         } else if !line.is_empty() {
@@ -142,7 +144,7 @@ fn exchanges(text: &str) -> Result<Vec<Exchange>, String> {
 pub fn check(text: &str) -> Result<(), String> {
     let text = text.replace("\\\n", " ");
     for line in text.lines() {
-        let words = shlex::split(line).ok_or_else(|| format!("no shell reads this: {line}"))?;
+        let words = shlex::split(line).ok_or_else(|| format!("invalid shell syntax: {line}"))?;
         let Some(at) = words.iter().position(|word| word == "platform") else {
             continue;
         };

@@ -15,7 +15,7 @@
 //! | `text`, `toml`, `python`, ... | does nothing; `text` may not show commands |
 //!
 //! A page without `platform up` or `platform coordinator` gets a platform with 8 simulated A100. To run some pages only:
-//! `PAGES=docs/nodes.md,README.md scripts/test e2e pages::`
+//! `PAGES=docs/nodes.md,README.md scripts/test e2e docs::`
 
 mod block;
 mod output;
@@ -61,8 +61,8 @@ fn pages() -> Vec<String> {
     if let Ok(chosen) = std::env::var("PAGES") {
         return chosen.split(',').map(str::to_owned).collect();
     }
-    let entries = fs::read_dir(root().join("docs")).expect("docs/ is a folder");
-    let names = entries.map(|entry| entry.expect("docs/ is read").file_name());
+    let entries = fs::read_dir(root().join("docs")).expect("failed to list docs/");
+    let names = entries.map(|entry| entry.expect("failed to read an entry of docs/").file_name());
     let pages = names.map(|name| format!("docs/{}", name.to_string_lossy()));
     let mut pages: Vec<String> = pages.filter(|page| page.ends_with(".md")).collect();
     pages.push("README.md".to_owned());

@@ -51,7 +51,8 @@ impl Shell {
     /// In an empty folder, or in a copy of this checkout.
     pub fn start(checkout: Option<PathBuf>, as_member: bool) -> Shell {
         let folder = tempfile::Builder::new().prefix("platform-pages-").tempdir();
-        let folder = folder.unwrap_or_else(|error| panic!("no temporary folder: {error}"));
+        let folder =
+            folder.unwrap_or_else(|error| panic!("failed to create a temporary folder: {error}"));
         let at = |name: &str| folder.path().join(name);
         for name in ["bin", "home", "steps", "work"] {
             fs::create_dir(at(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -79,9 +80,9 @@ impl Shell {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .unwrap_or_else(|error| panic!("no bash: {error}"));
+            .unwrap_or_else(|error| panic!("failed to start bash: {error}"));
         let (sender, codes) = channel();
-        let output = process.stdout.take().expect("it is piped");
+        let output = process.stdout.take().expect("stdio should be piped");
         std::thread::spawn(move || {
             let lines = BufReader::new(output).lines().map_while(Result::ok);
             let codes = lines.filter_map(|line| line.parse().ok());
@@ -106,7 +107,7 @@ impl Shell {
                 let (code, printed) = self.step(&format!("set -e\n{text}"), "");
                 (code == 0)
                     .then_some(())
-                    .ok_or(format!("{text}\nended with {code}:\n{printed}"))
+                    .ok_or(format!("{text}\nexited with {code}:\n{printed}"))
             }
             Action::Background(text) => {
                 self.step(text, "&");
@@ -150,11 +151,11 @@ impl Shell {
             let (code, printed) = self.step(command, "");
             let reason = match first_missing_line(&exchange.expected, &printed) {
                 Some(line) => format!("did not print\n{line}"),
-                None if (code != 0) != must_fail => format!("ended with {code}"),
+                None if (code != 0) != must_fail => format!("exited with {code}"),
                 None => return Ok(()),
             };
             if !is_read_only || started.elapsed() > WAIT_TIMEOUT / 5 {
-                return Err(format!("$ {command}\n{reason}\nbut:\n{printed}"));
+                return Err(format!("$ {command}\n{reason}\nactual output:\n{printed}"));
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
@@ -173,7 +174,7 @@ impl Shell {
             script.display(),
             log.display()
         );
-        let shell = self.process.stdin.as_mut().expect("it is piped");
+        let shell = self.process.stdin.as_mut().expect("stdio should be piped");
         // A shell that has ended is noticed by its missing answer.
         let _ = shell.write_all(line.as_bytes());
         let code = self.codes.recv_timeout(WAIT_TIMEOUT).unwrap_or(-1);
@@ -263,6 +264,6 @@ fn copy_tracked(from: &Path, to: &Path) {
         .status();
     assert!(
         copied.is_ok_and(|status| status.success()),
-        "no copy of the checkout"
+        "failed to copy the checkout"
     );
 }

@@ -107,7 +107,7 @@ struct FakeGpu {
 
 impl FakeGpu {
     fn new() -> Self {
-        let programs = tempfile::tempdir().expect("a folder");
+        let programs = tempfile::tempdir().expect("failed to create a folder");
         write_executable(programs.path(), "nvidia-cuda-mps-control", MPS_CONTROL);
         // One that could hold control groups itself would.
         let driver = driver(&["nvmlDeviceSetMemoryLimits_v1"], &[board(1)]);
@@ -165,14 +165,17 @@ impl<'a> Node<'a> {
         let node = Self {
             platform,
             gpu,
-            token: created["secret"].as_str().expect("a secret").to_owned(),
+            token: created["secret"]
+                .as_str()
+                .expect("missing token secret")
+                .to_owned(),
             name,
             registry,
             daemon,
         };
         // Nobody can ask for a pool that no node has ever been in.
         let known = node.start(None);
-        eventually("the node is known", || {
+        eventually("the node is registered", || {
             let nodes = platform.http().get("/v1/nodes").to_string();
             nodes.contains(&format!("\"{}\"", node.name)).then_some(())
         });
@@ -196,7 +199,7 @@ impl<'a> Node<'a> {
             .create(true)
             .append(true)
             .open(log)
-            .expect("a log");
+            .expect("failed to open the log");
         let mut command = self.platform.command(&arguments);
         command
             .arg("--data")
@@ -216,7 +219,7 @@ impl<'a> Node<'a> {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
-        KillOnDrop(command.spawn().expect("started"))
+        KillOnDrop(command.spawn().expect("failed to spawn the process"))
     }
 
     /// Starts an agent with this variable, and has it do the work.
@@ -328,7 +331,10 @@ impl<'a> Node<'a> {
 
     /// Of an image that has been pushed to the registry, and may still be here.
     fn run_pulled(&self, name: &str, is_cached: bool) -> Run {
-        let registry = &self.registry.expect("a registry").address;
+        let registry = &self
+            .registry
+            .expect("this scenario needs a registry")
+            .address;
         let image = format!("{registry}/team/{name}:latest");
         let docker = |args: &[&str]| finish(self.docker().args(args)).expect(0).to_owned();
         docker(&["tag", IMAGE, &image]);
@@ -366,7 +372,7 @@ impl<'a> Node<'a> {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        KillOnDrop(exec_client.spawn().expect("a visitor"))
+        KillOnDrop(exec_client.spawn().expect("failed to spawn the process"))
     }
 
     fn run_past_time_limit(&self, name: &str, kind: &str) -> Run {
@@ -404,7 +410,10 @@ impl<'a> Node<'a> {
         run.extend(["--", "sh", "-c", &script]);
         let submitted = self.platform.cli_in(&folder, &run).json();
         Run {
-            id: submitted["run"]["id"].as_str().expect("an id").to_owned(),
+            id: submitted["run"]["id"]
+                .as_str()
+                .expect("missing id")
+                .to_owned(),
             markers,
             state: "succeeded",
             expected_output: "begun\ndone\n",
@@ -433,7 +442,7 @@ impl<'a> Node<'a> {
             let own = own.strip_suffix("Terminated\n").unwrap_or(own);
             assert_eq!(own, run.expected_output, "{at}: {id}: {output}");
         }
-        eventually(&format!("{at}: nothing is left of the runs"), || {
+        eventually(&format!("{at}: the runs are cleaned up"), || {
             (self.is_cleaned_up() && !self.has_processes()).then_some(())
         });
     }
@@ -441,7 +450,7 @@ impl<'a> Node<'a> {
     /// What a run has left, once it has begun to. The log of a container that ended as the agent died is there when the
     /// next agent has joined.
     fn wait_for_markers(&self, run: &Run, at: &str) -> String {
-        eventually(&format!("{at}: {} has left its marks", run.id), || {
+        eventually(&format!("{at}: {} has written its markers", run.id), || {
             let output = match fs::read_to_string(&run.markers) {
                 Ok(markers) => markers,
                 Err(_) => self.platform.cli(&["logs", &run.id]).stdout,
@@ -493,7 +502,10 @@ fn operations() -> BTreeSet<String> {
     let mut folders = vec![PathBuf::from(agent)];
     let mut operations = BTreeSet::new();
     while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("the agent's code").flatten() {
+        for entry in fs::read_dir(folder)
+            .expect("failed to list the agent's sources")
+            .flatten()
+        {
             if entry.path().is_dir() {
                 folders.push(entry.path());
                 continue;
@@ -501,7 +513,7 @@ fn operations() -> BTreeSet<String> {
             if entry.path().extension().is_none_or(|ending| ending != "rs") {
                 continue;
             }
-            let code = fs::read_to_string(entry.path()).expect("code");
+            let code = fs::read_to_string(entry.path()).expect("failed to read the source file");
             let calls = code.split("around(").skip(1);
             let arguments = calls.filter_map(|call| Some(call.split_once(')')?.0));
             // Others are named by what they write or send.
@@ -515,7 +527,9 @@ fn operations() -> BTreeSet<String> {
 
 /// Asks for a part of a GPU.
 fn request_fractional_gpu(spec: &mut Value) {
-    spec.as_object_mut().expect("a spec").remove("gpus");
+    spec.as_object_mut()
+        .expect("spec should be an object")
+        .remove("gpus");
     spec["gpu_share_milli"] = 250.into();
     spec["gpu_memory_mib"] = 1_000.into();
 }
@@ -552,7 +566,7 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
         devices: vec!["none".to_owned()],
         ..Options::default()
     });
-    fs::create_dir(platform.folder().join("marks")).expect("a folder");
+    fs::create_dir(platform.folder().join("marks")).expect("failed to create a folder");
     set_secret_from_stdin(&platform, "HF_TOKEN");
     let gpu = FakeGpu::new();
     let first = Node::new(&platform, &gpu, 0, registry, None);
@@ -579,7 +593,8 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
             first.start_scenario(&format!("{scenario:?}").to_lowercase(), scenario, variable);
         first.check("nowhere", &runs);
         drop(agent);
-        let list = fs::read_to_string(&list).expect("an agent with assertions built in");
+        let list = fs::read_to_string(&list)
+            .expect("no crash point list: build the agent with debug assertions");
         let operation = |point: &str| {
             point
                 .split_once('#')
@@ -620,7 +635,7 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
             scope.spawn(move || {
                 let node = Node::new(platform, gpu, number, registry, None);
                 loop {
-                    let next = waiting.lock().expect("no node has failed").pop();
+                    let next = waiting.lock().expect("mutex poisoned").pop();
                     let Some((one, tries)) = next else {
                         return;
                     };
@@ -629,7 +644,7 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
                     let (mut dying, runs) =
                         node.start_scenario(&format!("{at}-{tries}"), *scenario, variable);
                     let mut over_since = None::<Instant>;
-                    let ended = eventually("the agent dies, or has nothing left to do", || {
+                    let ended = eventually("the agent crashes or finishes its work", || {
                         let ended = dying.0.try_wait().ok()?;
                         let has_ended = |run: &Run| platform.run(&run.id)["state"] == run.state;
                         let is_over = ended.is_none()
@@ -643,12 +658,9 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
                         // How often it does something may be another number each time.
                         None if tries < MAX_TRIES => {
                             let again = (one, tries + 1);
-                            waiting.lock().expect("no node has failed").push(again);
+                            waiting.lock().expect("mutex poisoned").push(again);
                         }
-                        None => missed
-                            .lock()
-                            .expect("no node has failed")
-                            .push(point.clone()),
+                        None => missed.lock().expect("mutex poisoned").push(point.clone()),
                     }
                     drop(dying);
                     let next = node.start(None);
@@ -658,9 +670,9 @@ fn runs_complete_exactly_once_at_every_agent_crash_point() {
             });
         }
     });
-    let missed = missed.into_inner().expect("no node has failed");
+    let missed = missed.into_inner().expect("mutex poisoned");
     println!(
-        "{} places, {} not come to again in {MAX_TRIES} times: {missed:?}",
+        "{} crash points, {} not reached in {MAX_TRIES} tries: {missed:?}",
         points.len(),
         missed.len()
     );
@@ -677,7 +689,7 @@ fn agent_crash_during_log_streaming_loses_no_output() {
         devices: vec!["none".to_owned()],
         ..Options::default()
     });
-    fs::create_dir(platform.folder().join("marks")).expect("a folder");
+    fs::create_dir(platform.folder().join("marks")).expect("failed to create a folder");
     let node = Node::new(&platform, &gpu, 0, None, None);
     for when in ["before", "after"] {
         let point = format!("{when} send log#1");
@@ -685,13 +697,15 @@ fn agent_crash_during_log_streaming_loses_no_output() {
         let run = node.run_until_exec(when, "log");
         let mut follow = platform.command(&["logs", "--follow", &run.id]);
         let reader = follow.stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-        let reader = reader.expect("a reader");
+        let reader = reader.expect("failed to spawn the process");
         eventually(&format!("the agent dies {point}"), || {
             dying.0.try_wait().ok()?
         });
         let next = node.start(None);
         let exec_client = node.spawn_exec(&run.id);
-        let read = reader.wait_with_output().expect("it ends with the run");
+        let read = reader
+            .wait_with_output()
+            .expect("failed to wait for the process");
         assert_eq!(
             String::from_utf8_lossy(&read.stdout),
             run.expected_output,
@@ -713,7 +727,7 @@ fn fractional_gpu_container_runs_once_despite_agent_crash() {
         devices: vec!["none".to_owned()],
         ..Options::default()
     });
-    fs::create_dir(platform.folder().join("marks")).expect("a folder");
+    fs::create_dir(platform.folder().join("marks")).expect("failed to create a folder");
     let node = Node::new(&platform, &gpu, 0, None, Some(&daemon));
     for when in ["before", "after"] {
         let point = format!("{when} ask the engine to look into#1");

@@ -28,9 +28,9 @@ pub struct GpuFixture {
 /// Puts a program into a folder.
 pub fn write_executable(folder: &Path, name: &str, script: &str) {
     let program = folder.join(name);
-    std::fs::write(&program, script).expect("written");
+    std::fs::write(&program, script).expect("failed to write the file");
     let executable = std::fs::Permissions::from_mode(0o755);
-    std::fs::set_permissions(&program, executable).expect("executable");
+    std::fs::set_permissions(&program, executable).expect("failed to set permissions");
 }
 
 impl GpuFixture {
@@ -40,7 +40,7 @@ impl GpuFixture {
 
     /// With a program of the node's own, and with these flags.
     fn with_program(driver: Driver, name: &str, script: &str, flags: &[&str]) -> (Self, TempDir) {
-        let programs = tempfile::tempdir().expect("a folder");
+        let programs = tempfile::tempdir().expect("failed to create a folder");
         write_executable(programs.path(), name, script);
         let rig = Self::start(driver, Some(programs.path()), flags, &[]);
         (rig, programs)
@@ -81,7 +81,7 @@ impl GpuFixture {
     pub fn set_devices(&self, boards: &[Value]) {
         self.driver
             .set_script(&json!({ "devices": boards }))
-            .expect("written");
+            .expect("failed to write the file");
     }
 
     /// What the driver was asked to hold control groups to.
@@ -103,7 +103,7 @@ impl GpuFixture {
             spec.extend(part.clone());
         }
         let run = self.platform.submit(name, &spec);
-        let process = eventually("the run says which process it is", || {
+        let process = eventually("the run has written its PID", || {
             std::fs::read_to_string(&file).ok()?.trim().parse().ok()
         });
         self.platform.wait_for(&run, &["running"]);
@@ -133,7 +133,8 @@ impl GpuFixture {
 
 /// One that lacks these calls.
 pub fn driver(missing_calls: &[&str], boards: &[Value]) -> Driver {
-    Driver::without(missing_calls, &json!({ "devices": boards })).expect("the library was built")
+    Driver::without(missing_calls, &json!({ "devices": boards }))
+        .expect("failed to set up the fake NVML library")
 }
 
 pub fn board(number: u32) -> Value {
@@ -183,18 +184,20 @@ fn run_ends_only_after_all_its_processes_exit() {
         rig.platform.submit(name, &spec)
     };
     let run = submit("lingers", &["sh", "-c", &script], 1);
-    eventually("its program is over", || ended.exists().then_some(()));
+    eventually("the run's main process has exited", || {
+        ended.exists().then_some(())
+    });
     let next = submit("next", &["true"], 1);
     // What began later and has ended by now: an end would have been told.
     let other = submit("other", &["true"], 0);
     rig.platform.wait_for_end(&other);
     assert_eq!(rig.platform.run(&run)["state"], "running");
     assert_eq!(rig.platform.run(&next)["state"], "queued");
-    std::fs::write(group.join("freezer.state"), "THAWED").expect("written");
+    std::fs::write(group.join("freezer.state"), "THAWED").expect("failed to write the file");
     for run in [&run, &next] {
         assert_eq!(rig.platform.wait_for_end(run)["state"], "succeeded");
     }
-    std::fs::remove_dir(group).expect("nothing is in it");
+    std::fs::remove_dir(group).expect("failed to remove the cgroup");
 }
 
 #[test]
@@ -236,7 +239,7 @@ fn gpu_usage_is_attributed_to_runs_and_external_processes() {
         .arg("1000")
         .spawn()
         .map(ExternalProcess);
-    let external = external.expect("a process");
+    let external = external.expect("failed to spawn the process");
     let (own, foreign) = (
         json!([{"process": process, "memory_mib": 9_000}]),
         json!([{"process": external.0.id(), "memory_mib": 500}]),
@@ -249,7 +252,7 @@ fn gpu_usage_is_attributed_to_runs_and_external_processes() {
         .into();
     rig.set_devices(&boards);
 
-    let metrics = eventually("Prometheus reads of the stranger", || {
+    let metrics = eventually("the metrics include the external process", || {
         let text = rig.metrics();
         text.contains("platform_off_platform_gpu_seconds_total{")
             .then_some(text)
@@ -273,14 +276,14 @@ fn gpu_usage_is_attributed_to_runs_and_external_processes() {
     line("platform_node_disk_free_bytes{", "");
     line("agent_starts_total", "");
 
-    let nodes = eventually("the node's own view names the stranger", || {
+    let nodes = eventually("the node view lists the external process", || {
         let nodes = rig.platform.http().get("/v1/nodes").to_string();
         nodes
             .contains(&format!("sleep (process {})", external.0.id()))
             .then_some(nodes)
     });
     assert!(nodes.contains("580.95.05, CUDA 13.0"), "{nodes}");
-    let adoption = eventually("the stranger's use is in the books", || {
+    let adoption = eventually("the adoption report includes the external usage", || {
         let report = rig.platform.cli(&["adoption", "--json"]).json();
         (report["off_platform"] != json!([])).then_some(report)
     });
@@ -296,17 +299,14 @@ fn gpu_usage_is_attributed_to_runs_and_external_processes() {
     for what in ["gpu_us", "off_platform_gpu_us"] {
         assert!(adoption[what].as_u64() > Some(0), "{adoption:#}");
     }
-    eventually(
-        "the run has how busy its device is beside its own metrics",
-        || {
-            let path = format!(
-                "/v1/tracking/{run}/metrics?key=system/gpu_{}_utilization_percentage&max_points=10",
-                if allocated == "GPU-1" { 0 } else { 1 }
-            );
-            let reply = rig.platform.http().send("GET", &path, None, b"").ok()?;
-            reply.text().contains("97").then_some(())
-        },
-    );
+    eventually("the run's metrics include GPU utilization", || {
+        let path = format!(
+            "/v1/tracking/{run}/metrics?key=system/gpu_{}_utilization_percentage&max_points=10",
+            if allocated == "GPU-1" { 0 } else { 1 }
+        );
+        let reply = rig.platform.http().send("GET", &path, None, b"").ok()?;
+        reply.text().contains("97").then_some(())
+    });
 }
 
 #[test]
@@ -325,7 +325,7 @@ fn lost_gpu_is_quarantined_and_its_run_rescheduled() {
         })
         .into();
     rig.set_devices(&boards);
-    let again = eventually("it runs on the other device", || {
+    let again = eventually("the run restarts on the other device", || {
         let run = rig.platform.run(&run);
         let is_there = run["state"] == "running" && device(&run, 1).is_string();
         is_there.then_some(run)
@@ -334,19 +334,19 @@ fn lost_gpu_is_quarantined_and_its_run_rescheduled() {
     assert!(
         again
             .to_string()
-            .contains("a device that it held is not fit"),
+            .contains("one of its devices is unhealthy"),
         "{again:#}"
     );
     let (node, devices) = rig.devices();
     let withheld = devices.iter().find(|device| device["withheld"] == true);
-    let withheld = withheld.unwrap_or_else(|| panic!("none is withheld: {devices:#?}"));
+    let withheld = withheld.unwrap_or_else(|| panic!("no device is quarantined: {devices:#?}"));
     assert_eq!(withheld["id"], first);
     let shown = rig.platform.cli(&["nodes", "show", &node]);
     let text = shown.expect(0);
     for part in ["fell off the bus", "quarantined", "restart the node"] {
         assert!(text.contains(part), "{part:?}: {text}");
     }
-    eventually("the audit tells of it", || {
+    eventually("the audit log records the fault", || {
         let audit = rig.platform.cli(&["audit", "list", "--json"]);
         let audit = audit.expect(0);
         (audit.contains("node.faults") && audit.contains("off-bus")).then_some(())
@@ -376,11 +376,15 @@ fn crash_caused_by_gpu_fault_does_not_consume_a_retry() {
     let run = rig.platform.submit("train", &spec);
     let allocated = rig.platform.wait_for(&run, &["running"]);
     let allocated = allocated["attempts"][0]["members"][0]["devices"][0]["index"].clone();
-    eventually("it is there", || mark.exists().then_some(()));
+    eventually("the first attempt has started", || {
+        mark.exists().then_some(())
+    });
     let events = json!([{"device": allocated, "xid": 79}]);
     let script = json!({"devices": [board(1), board(2)], "events": events});
-    rig.driver.set_script(&script).expect("written");
-    std::fs::write(mark.join("now"), "").expect("written");
+    rig.driver
+        .set_script(&script)
+        .expect("failed to write the file");
+    std::fs::write(mark.join("now"), "").expect("failed to write the file");
     let ended = rig.platform.wait_for_end(&run);
     assert_eq!(ended["state"], "succeeded", "{ended:#}");
     assert_eq!(
@@ -397,14 +401,14 @@ fn gpu_used_by_external_process_is_not_allocated() {
     }
     let rig = GpuFixture::with(&[board(1), board(2)]);
     let external = Command::new("sleep").arg("1000").uid(NOBODY).spawn();
-    let external = ExternalProcess(external.expect("a process of another user"));
+    let external = ExternalProcess(external.expect("failed to spawn the process"));
     let used = json!([{"process": external.0.id(), "memory_mib": 500}]);
     rig.set_devices(&[with_processes(1, used), board(2)]);
-    let text = eventually("the node tells of the stranger", || {
+    let text = eventually("the node reports the external process", || {
         let (node, _) = rig.devices();
         let shown = rig.platform.cli(&["nodes", "show", &node]);
         let text = shown.expect(0).to_owned();
-        text.contains("used beside the platform").then_some(text)
+        text.contains("in use outside the platform").then_some(text)
     });
     assert!(text.contains("by sleep of nobody"), "{text}");
     let (run, _) = rig.run("train", json!({"gpus": 1}));
@@ -415,7 +419,7 @@ fn gpu_used_by_external_process_is_not_allocated() {
     let next = rig.platform.submit("next", &spec);
     let explained = rig.platform.cli(&["runs", "explain", &next]);
     assert!(
-        explained.expect(0).contains("withheld for a fault"),
+        explained.expect(0).contains("have quarantined GPUs"),
         "{explained:?}"
     );
 }
@@ -459,7 +463,7 @@ fn operator_can_quarantine_and_release_a_gpu() {
         "{absent:?}"
     );
     quarantine(&["--yes"]).expect(0);
-    eventually("it goes on on the other", || {
+    eventually("the run restarts on the other device", || {
         let other = allocated(1);
         (other.is_number() && other != device).then_some(())
     });
@@ -468,7 +472,7 @@ fn operator_can_quarantine_and_release_a_gpu() {
     platform.cli(&["nodes", "release", node, &first]).expect(0);
     let again = platform.cli(&["nodes", "release", node, &first]);
     assert_ne!(again.code, 0, "{again:?}");
-    eventually("the audit has why", || {
+    eventually("the audit log records the reason", || {
         let audit = platform.cli(&["audit", "list", "--json"]);
         audit.expect(0).contains("its fan rattles").then_some(())
     });
@@ -489,14 +493,14 @@ fn fault_is_reported_despite_crash_while_persisting_it() {
         let mut broken = board(1);
         broken["fields"] = json!({ field: 1 });
         rig.set_devices(&[broken]);
-        eventually(&format!("it dies {crash_point}"), || {
+        eventually(&format!("the agent crashes {crash_point}"), || {
             rig.platform.exit_status()
         });
         rig.platform.kill();
         rig.platform.set_environment(&[library]);
         rig.platform.launch();
         rig.platform.wait_until_ready();
-        eventually(&format!("{fault} is told"), || {
+        eventually(&format!("{fault} is reported"), || {
             let nodes = rig.platform.http().get("/v1/nodes").to_string();
             nodes.contains(&format!("\"{fault}\"")).then_some(())
         });
@@ -510,17 +514,19 @@ fn hung_driver_does_not_block_runs() {
         rig.metrics().contains("platform_device_up{").then_some(())
     });
     let script = json!({"devices": [board(1)], "hangs": ["nvmlDeviceGetMemoryInfo_v2"]});
-    rig.driver.set_script(&script).expect("written");
-    eventually("nothing is known of the device", || {
+    rig.driver
+        .set_script(&script)
+        .expect("failed to write the file");
+    eventually("the device's metrics disappear", || {
         let metrics = rig.metrics();
         let is_unknown = !metrics.contains("platform_device_up{");
         (is_unknown && metrics.contains("platform_node_cpu_percent{")).then_some(())
     });
-    eventually("its node says so", || {
+    eventually("the device's state is unknown", || {
         let (_, devices) = rig.devices();
         (devices[0]["unknown"] == true).then_some(())
     });
-    eventually("and what to do", || {
+    eventually("the node reports the hung driver", || {
         let nodes = rig.platform.http().get("/v1/nodes").to_string();
         nodes.contains("driver-hangs").then_some(())
     });
@@ -550,10 +556,10 @@ fn agent_restart_with_hung_driver_renews_lease_in_time() {
     let run = platform.submit("lives", &spec);
     platform.wait_for(&run, &["running"]);
     let hangs = json!({"devices": [board(1)], "hangs": ["nvmlInit_v2"]});
-    driver.set_script(&hangs).expect("written");
+    driver.set_script(&hangs).expect("failed to write the file");
     node.restart();
     let restarted = Instant::now();
-    eventually("it is heard again", || {
+    eventually("the node sends heartbeats again", || {
         let nodes = platform.http().get("/v1/nodes");
         let mut nodes = nodes["nodes"].as_array()?.iter();
         let node = nodes.find(|one| one["name"] == node.name())?;
@@ -561,7 +567,7 @@ fn agent_restart_with_hung_driver_renews_lease_in_time() {
         (heard_ago < restarted.elapsed()).then_some(())
     });
     // Had the heartbeat come too late for the lease, the watchdog would have killed the run.
-    std::fs::write(&ping, "").expect("written");
+    std::fs::write(&ping, "").expect("failed to write the file");
     eventually("the run responds or has been lost", || {
         (pong.exists() || platform.run(&run)["state"] != "running").then_some(())
     });
@@ -583,9 +589,10 @@ fn agent_discovers_devices_when_driver_becomes_available() {
     let driver = driver(&[], &[board(1)]);
     let mut node = SecondNode::join_with_driver("node-2", &platform, driver.folder());
     // As after a start of the node, when nobody knows its devices. 18 is NVML_ERROR_LIB_RM_VERSION_MISMATCH.
-    std::fs::remove_file(node.data().join("devices.json")).expect("it was written down");
+    std::fs::remove_file(node.data().join("devices.json"))
+        .expect("failed to remove the device cache");
     let late = json!({"devices": [board(1)], "fails": {"nvmlInit_v2": 18}});
-    driver.set_script(&late).expect("written");
+    driver.set_script(&late).expect("failed to write the file");
     node.restart();
     let has_devices = |count: usize| {
         let nodes = platform.http().get("/v1/nodes");
@@ -593,11 +600,11 @@ fn agent_discovers_devices_when_driver_becomes_available() {
         let node = nodes.find(|one| one["name"] == node.name())?;
         (node["devices"].as_array()?.len() == count).then_some(())
     };
-    eventually("it has none", || has_devices(0));
+    eventually("the node has no devices", || has_devices(0));
     driver
         .set_script(&json!({ "devices": [board(1)] }))
-        .expect("written");
-    eventually("it has its own", || has_devices(1));
+        .expect("failed to write the file");
+    eventually("the node has one device", || has_devices(1));
 }
 
 /// Machines whose GPU is not as others are: their drivers, how many devices runs have there, and what `platform agent
@@ -615,7 +622,7 @@ pub fn unusual_machines() -> [(&'static str, Driver, usize, &'static str, &'stat
             "integrated",
             driver(&[], &[integrated]),
             1,
-            "memory of the machine",
+            "sharing system memory",
             "whole GPUs",
         ),
         ("sliced", driver(&[], &[mig]), 1, "", ""),
@@ -645,12 +652,12 @@ fn node_joins_with_unusual_gpu_or_outdated_driver() {
     for (name, driver, devices, ..) in unusual_machines() {
         let node = SecondNode::join_with_driver(name, &platform, driver.folder());
         // A node without GPUs to give is good for all other runs, and says what is wrong.
-        let view = eventually("it has joined, and says what is wrong", || {
+        let view = eventually("the node has joined with the expected faults", || {
             let nodes = platform.http().get("/v1/nodes");
             let mut nodes = nodes["nodes"].as_array()?.iter();
             let view = nodes.find(|one| one["name"] == node.name())?.clone();
             let faults = view["faults"].to_string();
-            let has_fault = faults.contains("GPUs of this node are of no use");
+            let has_fault = faults.contains("GPUs of this node are unusable");
             (has_fault == (devices == 0)).then_some(view)
         });
         let found = view["devices"].as_array().map(Vec::len);
@@ -670,7 +677,7 @@ fn short_run_records_only_its_own_gpu_utilization() {
         let run = rig.platform.submit(&format!("busy-{percent}"), &spec);
         rig.platform.wait_for_end(&run);
         let path = format!("/v1/tracking/{run}/metrics?key=system/gpu_0_utilization_percentage");
-        let points = eventually("it has a reading", || {
+        let points = eventually("the run has a utilization sample", || {
             let points = rig.platform.http().get(&path);
             let points = points["points"].as_array()?.clone();
             (!points.is_empty()).then_some(points)
@@ -708,14 +715,19 @@ fn driver_version_mismatch_blocks_new_runs_but_keeps_active_ones() {
     rig.platform.kill();
     // NVML_ERROR_LIB_RM_VERSION_MISMATCH of nvml.h.
     let upgraded = json!({"devices": [board(1), board(2)], "fails": {"nvmlInit_v2": 18}});
-    rig.driver.set_script(&upgraded).expect("written");
+    rig.driver
+        .set_script(&upgraded)
+        .expect("failed to write the file");
     rig.platform.launch();
     rig.platform.wait_until_ready();
-    let unfit = eventually("the node takes nothing", || {
+    let unfit = eventually("the node is unschedulable", || {
         let node = rig.platform.http().get("/v1/nodes")["nodes"][0].clone();
         Some(node).filter(|node| node["state"] == "unfit")
     });
-    assert!(unfit.to_string().contains("two versions"), "{unfit:#}");
+    assert!(
+        unfit.to_string().contains("different versions"),
+        "{unfit:#}"
+    );
     let spec = json!({"name": "waits", "command": ["true"], "gpus": 1, "tags": {"team": "nlp"}});
     let queued = rig.platform.submit("waits", &spec);
     let explained = rig.platform.cli(&["runs", "explain", &queued]);
@@ -737,7 +749,7 @@ fn vulnerable_container_toolkit_makes_node_unschedulable() {
     let (rig, _programs) =
         GpuFixture::with_program(driver(&[], &[board(1)]), "nvidia-ctk", text, &[]);
     let node = || rig.platform.http().get("/v1/nodes")["nodes"][0].clone();
-    let reason = eventually("the node takes nothing", || {
+    let reason = eventually("the node is unschedulable", || {
         let node = node();
         (node["state"] == "unfit")
             .then(|| node["faults"][0]["words"].as_str().map(str::to_owned))?
@@ -774,7 +786,8 @@ fn mps_enforces_gpu_shares_when_enabled() {
     let (rig, _programs) = GpuFixture::with_program(driver, program, MPS_CONTROL, &["--mps"]);
     let mps_variables = |name: &str, part: Value| {
         let (run, process) = rig.run(name, part);
-        let environment = std::fs::read(format!("/proc/{process}/environ")).expect("it lives");
+        let environment = std::fs::read(format!("/proc/{process}/environ"))
+            .expect("failed to read the run's environment");
         let environment = String::from_utf8_lossy(&environment).into_owned();
         // The daemon renumbers its GPU, so an index would be ambiguous.
         assert!(environment.contains("CUDA_VISIBLE_DEVICES=GPU-1\0"));
@@ -794,9 +807,7 @@ fn mps_enforces_gpu_shares_when_enabled() {
     assert!(variables[2].ends_with("/GPU-1"), "{variables:?}");
     let shown = rig.platform.cli(&["runs", "show", &first]);
     assert!(
-        shown
-            .expect(0)
-            .contains("enforced by MPS for each of its processes"),
+        shown.expect(0).contains("enforced by MPS for each process"),
         "{shown:?}"
     );
     let rejected = rig.platform.submit(
@@ -811,16 +822,19 @@ fn mps_enforces_gpu_shares_when_enabled() {
     let expected = "exceeded GPU memory cap: used 0 MiB of GPU 0 and wanted more, allowed 3000 MiB";
     assert!(shown.expect(0).contains(expected), "{shown:?}");
     let (_, again) = mps_variables("second", json!({"gpu_share_milli": 250}));
-    assert_eq!(again[2], variables[2], "they share one daemon");
+    assert_eq!(
+        again[2], variables[2],
+        "both runs should share one MPS daemon"
+    );
     let log = rig.platform.home().join("data/agent/mps/GPU-1/started");
-    let started = || std::fs::read_to_string(&log).expect("a log");
+    let started = || std::fs::read_to_string(&log).expect("failed to open the log");
     assert_eq!(started(), "GPU-1\n");
-    let daemon = Path::new(variables[2].split_once('=').expect("a value").1);
-    std::fs::remove_file(daemon.join("control")).expect("it dies");
-    eventually("the next is there for what the runs start later", || {
+    let daemon = Path::new(variables[2].split_once('=').expect("expected NAME=VALUE").1);
+    std::fs::remove_file(daemon.join("control")).expect("failed to remove the fake daemon's file");
+    eventually("the MPS daemon is restarted", || {
         (started() == "GPU-1\nGPU-1\n" && daemon.join("control").exists()).then_some(())
     });
     // A daemon stays with its node.
-    let folder = daemon.parent().expect("all daemons' folder");
-    std::fs::remove_dir_all(folder).expect("removed");
+    let folder = daemon.parent().expect("pipe folder should have a parent");
+    std::fs::remove_dir_all(folder).expect("failed to remove the folder");
 }

@@ -23,11 +23,11 @@ impl Registry {
         let mut command = Command::new(program);
         command.args(login);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = command.spawn().expect("a registry");
-        let output = process.stdout.take().expect("a pipe");
+        let mut process = command.spawn().expect("failed to start the registry");
+        let output = process.stdout.take().expect("stdout is piped");
         let mut address = String::new();
         let read = BufReader::new(output).read_line(&mut address);
-        read.expect("its address");
+        read.expect("failed to read the registry address");
         Self {
             _process: process,
             address: address.trim().to_owned(),
@@ -154,7 +154,10 @@ fn requirements_are_installed_on_image_and_cached() {
     );
     let second = run(&[]);
     let text = format!("{}{}", second.expect(0), second.stderr);
-    assert!(!text.contains("Collecting"), "it was there: {text}");
+    assert!(
+        !text.contains("Collecting"),
+        "requirements should be cached: {text}"
+    );
     assert_ne!(run(&["--no-requirements"]).code, 0);
 }
 
@@ -221,7 +224,7 @@ fn pull_errors_distinguish_missing_denied_and_unreachable() {
     // Nobody listens at the first port.
     for (registry, reason) in [
         (open.address.as_str(), "the registry has no such image"),
-        (private.address.as_str(), "the registry refuses access"),
+        (private.address.as_str(), "the registry denied access"),
         ("127.0.0.1:1", "its registry cannot be reached"),
     ] {
         let image = format!("{registry}/team/train:7");
@@ -231,7 +234,10 @@ fn pull_errors_distinguish_missing_denied_and_unreachable() {
         assert!(run.stderr.contains(reason), "{run:?}");
     }
     let node = platform.http().get("/v1/nodes")["nodes"][0].clone();
-    assert_eq!(node["state"], "ready", "no fault of the node's: {node:#}");
+    assert_eq!(
+        node["state"], "ready",
+        "pull errors should not mark the node faulty: {node:#}"
+    );
 }
 
 #[test]
@@ -261,13 +267,13 @@ fn run_interrupted_by_docker_restart_is_retried() {
             platform.launch();
             platform.wait_until_ready();
         }
-        let retried = eventually("it runs again", || {
+        let retried = eventually("the run is retried", || {
             let run = platform.run(&run);
             let attempts = run["attempts"].as_array()?.len();
             (attempts > restarts && run["state"] == "running").then_some(run)
         });
         let end = retried["attempts"][restarts - 1].to_string();
-        assert!(end.contains("the container engine was stopped"), "{end}");
+        assert!(end.contains("the Docker daemon was stopped"), "{end}");
     }
     platform.cli(&["stop", &run, "--yes"]).expect(0);
     platform.wait_for_end(&run);
@@ -305,14 +311,14 @@ fn cordoned_node_recovers_when_docker_returns() {
     });
     let run = platform.submit("train", &spec);
     let node = || platform.http().get("/v1/nodes")["nodes"][0].clone();
-    eventually("it is left alone", || {
+    eventually("the node stops accepting runs", || {
         node()
             .to_string()
-            .contains("it takes nothing new")
+            .contains("the node accepts no new runs")
             .then_some(())
     });
     // As the platform does when three fail together.
-    let name = node()["name"].as_str().expect("a name").to_owned();
+    let name = node()["name"].as_str().expect("node has a name").to_owned();
     let reason = "3 launches in a row failed by the node's own fault, the last: no engine";
     platform
         .cli(&["nodes", "cordon", &name, "--reason", reason])
@@ -389,7 +395,7 @@ fn image_cleanup_resumes_after_agent_crash_without_failing_runs() {
         ];
         let submitted = platform.cli_in(&folder, &[&args[..], &["--", "true"]].concat());
         let run = submitted.json()["run"]["id"].clone();
-        run.as_str().expect("a run's id").to_owned()
+        run.as_str().expect("response has a run id").to_owned()
     };
     for when in ["before", "after"] {
         docker("python3 -c \"$0\" | docker load").expect(0);
@@ -399,9 +405,10 @@ fn image_cleanup_resumes_after_agent_crash_without_failing_runs() {
         platform.launch();
         platform.wait_until_ready();
         let run = build(&platform, when);
-        eventually(&format!("it dies {when} it removes one"), || {
-            platform.exit_status()
-        });
+        eventually(
+            &format!("the agent crashes {when} removing an image"),
+            || platform.exit_status(),
+        );
         platform.kill();
         platform.set_environment(&[host]);
         platform.launch();

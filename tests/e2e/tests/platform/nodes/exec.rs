@@ -31,7 +31,7 @@ fn start_echo_run(platform: &Platform, name: &str, overrides: Value) -> (String,
     }
     let run = platform.submit(name, &spec);
     platform.wait_for(&run, &["running"]);
-    let port = eventually("it says where it listens", || {
+    let port = eventually("the server logs its port", || {
         let log = platform.cli(&["logs", &run]);
         let port = log.stdout.strip_prefix("port ")?.trim().to_owned();
         (!port.is_empty()).then_some(port)
@@ -53,18 +53,21 @@ impl PortForward {
             .command(&args)
             .stdout(Stdio::piped())
             .spawn()
-            .expect("it starts");
+            .expect("failed to start port-forward");
         let mut line = String::new();
-        let output = child.stdout.as_mut().expect("a pipe");
-        BufReader::new(output).read_line(&mut line).expect("a line");
+        let output = child.stdout.as_mut().expect("stdout is piped");
+        BufReader::new(output)
+            .read_line(&mut line)
+            .expect("failed to read the local address");
         let status: Value = serde_json::from_str(&line).unwrap_or_default();
         let address = status["address"].as_str().unwrap_or_default();
         Self(child, address.trim_start_matches("http://").to_owned())
     }
 
     fn request(&self, message: &str) -> String {
-        let mut stream = TcpStream::connect(&self.1).expect("it listens");
-        writeln!(stream, "{message}").expect("sent");
+        let mut stream =
+            TcpStream::connect(&self.1).expect("failed to connect to the forwarded port");
+        writeln!(stream, "{message}").expect("failed to send the message");
         let mut response = String::new();
         let _ = stream.read_to_string(&mut response);
         response
@@ -90,22 +93,22 @@ fn check_exec_and_port_forward(platform: &Platform, run: &str, port: &str) {
     assert!(result.stderr.contains("wrong"), "{result:?}");
     let mut counter = platform.command(&["exec", run, "--", "wc", "-c"]);
     counter.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut counter = counter.spawn().expect("it starts");
-    let mut input = counter.stdin.take().expect("a pipe");
+    let mut counter = counter.spawn().expect("failed to start exec");
+    let mut input = counter.stdin.take().expect("stdin is piped");
     input
         .write_all(&vec![b'x'; 3_000_000])
-        .expect("it reads all");
+        .expect("failed to write to stdin");
     drop(input);
-    let counted = counter.wait_with_output().expect("it ends");
+    let counted = counter.wait_with_output().expect("failed to wait for exec");
     assert_eq!(String::from_utf8_lossy(&counted.stdout).trim(), "3000000");
     // Nobody reads what is sent, and all that is written comes nevertheless.
     let script = "head -c 1 >/dev/null; seq 1 20000; exit 3";
     let mut unread = platform.command(&["exec", run, "--", "sh", "-c", script]);
     unread.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut unread = unread.spawn().expect("it starts");
-    let mut input = unread.stdin.take().expect("a pipe");
+    let mut unread = unread.spawn().expect("failed to start exec");
+    let mut input = unread.stdin.take().expect("stdin is piped");
     let writing = std::thread::spawn(move || input.write_all(&vec![b'x'; 3_000_000]));
-    let ended = unread.wait_with_output().expect("it ends");
+    let ended = unread.wait_with_output().expect("failed to wait for exec");
     let lines = String::from_utf8_lossy(&ended.stdout).lines().count();
     assert_eq!((lines, ended.status.code()), (20_000, Some(3)));
     // It fails where the pipe was closed in between.
@@ -129,7 +132,7 @@ fn exec_is_audited_and_denied_to_other_members() {
     );
 
     for purpose in ["wc -c", &format!("port {port}")] {
-        eventually(&format!("the audit has {purpose}"), || {
+        eventually(&format!("the audit log contains {purpose}"), || {
             let audit = platform.cli(&["audit", "list", "--json"]);
             audit.expect(0).contains(purpose).then_some(())
         });
@@ -148,8 +151,8 @@ fn exec_is_audited_and_denied_to_other_members() {
     for (is_eve, follows) in [(true, &follow[..]), (false, &["runs", "attach", &run])] {
         let mut following = platform.command(follows);
         following.stdout(Stdio::null()).stderr(Stdio::null());
-        let mut following = following.spawn().expect("it starts");
-        eventually("the audit tells who follows its output", || {
+        let mut following = following.spawn().expect("failed to start the CLI");
+        eventually("the audit log records the log follower", || {
             let audit = platform.cli(&["audit", "list", "--json"]).json();
             let entries = audit["entries"].as_array()?.clone();
             let mut matching = entries.iter().filter(|entry| {
@@ -168,7 +171,7 @@ fn exec_is_audited_and_denied_to_other_members() {
         "setsid sleep 1234.5 >/dev/null 2>&1 & echo started",
     );
     assert_eq!(background.expect(0), "started\n");
-    eventually("nothing stays that a visitor has started", || {
+    eventually("processes started by the exec session are gone", || {
         let found = finish(Command::new("pgrep").args(["-f", "sleep 1234.5"]));
         (found.code == 1).then_some(())
     });
@@ -176,7 +179,7 @@ fn exec_is_audited_and_denied_to_other_members() {
     platform.wait_for_end(&run);
     let late = platform.cli(&["exec", &run, "--", "true"]);
     assert_ne!(late.code, 0, "{late:?}");
-    assert!(late.stderr.contains("does not run"), "{late:?}");
+    assert!(late.stderr.contains("is not running"), "{late:?}");
 }
 
 #[test]
@@ -219,15 +222,17 @@ sys.exit(os.waitstatus_to_exitcode(status))
         .filter_map(|(name, value)| Some((name, value?)));
     shell.envs(variables).env("TERM", "vt100");
     shell.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut shell = shell.spawn().expect("it starts");
-    let mut input = shell.stdin.take().expect("a pipe");
+    let mut shell = shell.spawn().expect("failed to start the shell");
+    let mut input = shell.stdin.take().expect("stdin is piped");
     // What a terminal writes may begin as a frame of the container engine does.
     input
         .write_all(
             b"printf '\\001\\001\\001\\001\\377\\377\\377\\377'; test -t 0 && echo on $TERM for $OF_THE_RUN; exit 5\n",
         )
-        .expect("written");
-    let ended = shell.wait_with_output().expect("it ends");
+        .expect("failed to write to stdin");
+    let ended = shell
+        .wait_with_output()
+        .expect("failed to wait for the shell");
     let text = String::from_utf8_lossy(&ended.stdout).into_owned();
     assert!(text.contains("on vt100 for yes"), "{text}");
     assert_eq!(ended.status.code(), Some(5), "{text}");
@@ -254,15 +259,20 @@ fn exec_allocates_tty_and_ends_on_token_revocation() {
     let args = ["exec", &run, "--token", secret, "--", "sh", "-c"];
     let mut session = platform.command(&[&args[..], &["echo in; exec sleep 1000"]].concat());
     session.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut session = session.spawn().expect("it starts");
+    let mut session = session.spawn().expect("failed to start exec");
     let mut line = String::new();
-    let output = session.stdout.as_mut().expect("a pipe");
-    BufReader::new(output).read_line(&mut line).expect("a line");
+    let output = session.stdout.as_mut().expect("stdout is piped");
+    BufReader::new(output)
+        .read_line(&mut line)
+        .expect("failed to read the output");
     assert_eq!(line, "in\n");
     platform.cli(&["tokens", "revoke", id]).expect(0);
-    let ended = session.wait_with_output().expect("it ends");
+    let ended = session.wait_with_output().expect("failed to wait for exec");
     let reason = String::from_utf8_lossy(&ended.stderr).into_owned();
-    assert!(reason.contains("your token holds no more"), "{reason}");
+    assert!(
+        reason.contains("your token has expired or was revoked"),
+        "{reason}"
+    );
 }
 
 #[test]

@@ -88,14 +88,14 @@ fn submit(cluster: &Cluster, script: &str) -> String {
 
 /// Its first attempt ends well, and nothing of its network is left.
 fn assert_success_and_cleanup(cluster: &Cluster, run: &str) {
-    eventually("it is over", || {
+    eventually("the run succeeds", || {
         let shown = cluster.cli(&["runs", "show", run, "--json"]).json();
         let attempts = shown["run"]["attempts"].as_array()?.len();
         let state = shown["run"]["state"].as_str()?;
         assert!(attempts <= 1 && state != "failed", "{shown:#}");
         (state == "succeeded").then_some(())
     });
-    eventually("its network is gone", || {
+    eventually("the gang network is removed", || {
         let links = NODES.map(|node| cluster.on_machine(node, "ip", &["-brief", "link"]));
         let links = links.map(|links| links.stdout).concat();
         assert!(links.contains("docker0"), "{links}");
@@ -141,11 +141,11 @@ fn check_firewall_recovery(cluster: &mut Cluster, crash_point: &str) {
     assert!(drop_rules > 0);
     firewall(cluster, "--flush");
     cluster.restart_agent(1, Some(("PLATFORM_CRASH_AT", crash_point)));
-    eventually(&format!("the agent dies at {crash_point}"), || {
+    eventually(&format!("the agent crashes at {crash_point}"), || {
         cluster.has_agent_exited(1).then_some(())
     });
     cluster.restart_agent(1, None);
-    eventually("each rule is there again, once", || {
+    eventually("firewall rules are restored without duplicates", || {
         (firewall(cluster, "--list-rules") == drop_rules).then_some(())
     });
 }
@@ -157,7 +157,7 @@ fn check_agent_crash_recovery(cluster: &mut Cluster, crash_point: &str) {
     }
     let run = submit(cluster, HELLO_SCRIPT);
     for agent in [1, 2] {
-        eventually(&format!("agent {agent} dies at {crash_point}"), || {
+        eventually(&format!("agent {agent} crashes at {crash_point}"), || {
             cluster.has_agent_exited(agent).then_some(())
         });
         cluster.restart_agent(agent, None);
@@ -184,12 +184,12 @@ fn check_process_rendezvous(cluster: &Cluster) {
 
 /// An image that one node has and nobody can pull: on the other the run would fail.
 fn check_image_locality(cluster: &Cluster) {
-    let daemon = cluster.docker_host(2).expect("it has one");
+    let daemon = cluster.docker_host(2).expect("node 2 has a Docker daemon");
     let image = "only-there:1";
     let tag = ["--host", &daemon, "tag", IMAGE, image];
     cluster.on_machine("a2", "docker", &tag).expect(0);
     let args = ["run", "--tag", "team=nlp", "--gpus", "1", "--image", image];
-    eventually("the platform knows who has it", || {
+    eventually("the scheduler learns which node has the image", || {
         let run = cluster.cli(&[&args[..], &["--", "true"]].concat());
         (run.code == 0).then_some(())
     });
@@ -203,7 +203,7 @@ fn check_rank_failure_fails_gang(cluster: &Cluster) {
 
 fn check_isolation(cluster: &Cluster) {
     let run = submit(cluster, WAIT_SCRIPT);
-    let output = eventually("the first has heard the second", || {
+    let output = eventually("rank 0 receives a message from rank 1", || {
         let log = cluster.cli(&["runs", "logs", &run]).stdout;
         log.contains("heard ready").then_some(log)
     });

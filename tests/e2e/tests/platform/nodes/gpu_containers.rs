@@ -56,18 +56,25 @@ fn make_bare_image(daemon: &DockerDaemon) -> &'static str {
         .env("DOCKER_HOST", daemon.address())
         .stdin(Stdio::piped())
         .stdout(Stdio::null());
-    let mut building = build.spawn().expect("docker");
-    let mut input = building.stdin.take().expect("a pipe");
+    let mut building = build.spawn().expect("failed to start docker build");
+    let mut input = building.stdin.take().expect("stdin is piped");
     let steps = b"FROM platform-test/busybox:1\nRUN [\"busybox\", \"rm\", \"/bin/sh\"]\n";
-    input.write_all(steps).expect("it listens");
+    input
+        .write_all(steps)
+        .expect("failed to write the Dockerfile");
     drop(input);
-    assert!(building.wait().expect("it ends").success());
+    assert!(
+        building
+            .wait()
+            .expect("failed to wait for docker")
+            .success()
+    );
     name
 }
 
 #[test]
 fn container_sees_only_granted_gpu_and_is_memory_capped() {
-    let programs = tempfile::tempdir().expect("a folder");
+    let programs = tempfile::tempdir().expect("failed to create a temp folder");
     make_toolkit(programs.path());
     let Some(daemon) = DockerDaemon::start_with(programs.path()) else {
         return;
@@ -136,11 +143,11 @@ fn container_sees_only_granted_gpu_and_is_memory_capped() {
         "echo $CUDA_MPS_PIPE_DIRECTORY.; sleep 1000"
     ]);
     let bare = submit("bare", "", bare);
-    eventually("it runs without a shell", || {
+    eventually("the run starts without a shell", || {
         let log = rig.platform.cli(&["logs", &bare]);
         (log.stdout == ".\n").then_some(())
     });
-    wait_until_shown(&bare, "device memory cap 4 GiB, enforced by watching");
+    wait_until_shown(&bare, "device memory cap 4 GiB, enforced by polling");
 
     let process = eventually("the workload sleeps", sleep_pid);
     let usage = json!([{"process": process, "memory_mib": 4_097}]);

@@ -24,7 +24,8 @@ fn write_cdi_spec(folder: &Path) {
     };
     let text =
         json!({"cdiVersion": "0.5.0", "kind": "nvidia.com/gpu", "devices": [device(1), device(2)]});
-    std::fs::write(folder.join("nvidia.json"), text.to_string()).expect("written");
+    std::fs::write(folder.join("nvidia.json"), text.to_string())
+        .expect("failed to write the CDI spec");
 }
 
 #[test]
@@ -36,7 +37,7 @@ fn cdi_container_has_driver_cap_and_survives_docker_restart() {
         let mut inside = Command::new("unshare");
         return rerun(inside.args(["--mount", "sh", "-c", MOUNT]).env(INSIDE, "1"));
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("failed to create a temp folder");
     make_toolkit(folder.path());
     write_cdi_spec(folder.path());
     let mut daemon = DockerDaemon::start_newest(folder.path(), folder.path());
@@ -73,14 +74,14 @@ fn cdi_container_has_driver_cap_and_survives_docker_restart() {
     let log = rig.platform.cli(&["logs", &whole]);
     assert_eq!(log.expect(0), format!("nvidia{other}\n3\n"));
 
-    let shown = eventually("the driver holds it to its part", || {
+    let shown = eventually("the driver enforces the memory cap", || {
         let shown = rig.platform.cli(&["runs", "show", &survivor]);
-        let expected = "device memory cap 4 GiB, enforced by the driver for its control group";
+        let expected = "device memory cap 4 GiB, enforced by the driver for its cgroup";
         shown.expect(0).contains(expected).then_some(shown.stdout)
     });
     let limits = rig.limits();
     let mut limits = limits.iter().filter(|limit| limit["device"] == held);
-    let limit = limits.next().expect("it was asked to");
+    let limit = limits.next().expect("the driver received a limit");
     assert_eq!(limit["hard_bytes"], json!(4_u64 << 30));
     let container = finish(
         Command::new("docker")

@@ -194,7 +194,7 @@ fn pipeline_resumes_after_kill_catches_errors_and_cancels_steps() {
             .unwrap(),
         Signal::KILL,
     );
-    eventually("its next attempt runs", || {
+    eventually("the second attempt is running", || {
         (platform.run(&id)["attempts"][1]["state"] == "running").then_some(())
     });
     fs::write(markers.join("second"), "").unwrap();
@@ -205,7 +205,7 @@ fn pipeline_resumes_after_kill_catches_errors_and_cancels_steps() {
     platform
         .cli(&["pipelines", "stop", "fragile", "--yes"])
         .expect(0);
-    eventually("its step has ended with it", || {
+    eventually("the running step is cancelled", || {
         let pipeline = show_pipeline(&platform, "fragile");
         let states: Vec<&Value> = steps(&pipeline).iter().map(|step| &step["state"]).collect();
         (states == ["succeeded", "succeeded", "failed", "cancelled"]).then_some(())
@@ -292,7 +292,7 @@ fn schedules_fire_on_triggers_and_pause_after_failures() {
     let first = eventually("the data is checked", || {
         view("load")["last_check"].as_str().map(str::to_owned)
     });
-    eventually("and checked again", || {
+    eventually("the data is checked again", || {
         (view("load")["last_check"] != first.as_str()).then_some(())
     });
     assert_eq!(view("load")["history"], json!([]));
@@ -332,7 +332,7 @@ fn schedules_fire_on_triggers_and_pause_after_failures() {
         "true",
     ])
     .expect(0);
-    eventually("it has run twice", || {
+    eventually("the cron schedule has run twice", || {
         let history = view("tick")["history"].as_array()?.clone();
         (history
             .iter()

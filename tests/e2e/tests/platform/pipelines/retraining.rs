@@ -76,7 +76,7 @@ impl Drop for Gateway {
 
 /// What a command prints, once a leader answers.
 fn cli_json(cluster: &Cluster, arguments: &[&str]) -> Value {
-    eventually("a leader answers", || {
+    eventually("a leader responds", || {
         let output = cluster.cli(&[arguments, &["--json"]].concat());
         (output.code == 0).then(|| output.json())
     })
@@ -182,7 +182,7 @@ fn drift_retrains_and_deploys_across_leader_failover() {
             .starts_with("churn v1 drifts in"),
         "{second}"
     );
-    eventually("the new version answers", || {
+    eventually("the new version serves requests", || {
         (post("/churn", &json!([[11.0], [13.0]]))["predictions"] == json!([0, 1])).then_some(())
     });
     let history = cluster.cli(&["deployments", "history", "churn"]);

@@ -62,7 +62,7 @@ fn run_starts_only_after_its_dependency() {
         .json();
     assert_eq!(held["runs"].as_array().map(Vec::len), Some(2));
 
-    std::fs::write(gate, "").expect("written");
+    std::fs::write(gate, "").expect("failed to write the gate file");
     assert_eq!(platform.wait_for_end(&third)["state"], "succeeded");
     let starts = |run: &str| platform.run(run)["started_us"].as_u64().expect("started");
     let ends = |run: &str| platform.run(run)["ended_us"].as_u64().expect("ended");
@@ -75,7 +75,7 @@ fn failed_dependency_cancels_or_rejects_dependents() {
     let folder = platform.code("work", &[("train.py", "print('never')\n")]);
     let (first, gate) = submit_gated(&platform, "first", 3);
     let second = detach(&platform, &folder, &["--after", &first, "train.py"]);
-    std::fs::write(gate, "").expect("written");
+    std::fs::write(gate, "").expect("failed to write the gate file");
     let ended = platform.wait_for_end(&second);
     assert_eq!(ended["state"], "cancelled", "{ended:#}");
     let reason =
@@ -156,9 +156,9 @@ fn array_limits_concurrency_and_is_managed_as_unit() {
     assert!(plan.contains("20 runs, 3 at once"), "{plan}");
     assert!(plan.contains("with 3 at once"), "{plan}");
     for (array, expected) in [
-        ("0-99%0", "with 0 elements at once"),
+        ("0-99%0", "invalid array concurrency: 0"),
         ("5-3", "the range 5-3 is empty"),
-        ("0-999999", "1000000 elements are asked for"),
+        ("0-999999", "invalid array size: 1000000 elements"),
         ("x", "0-99, 0-99%8, 1,3,7 or 0-10:2"),
     ] {
         let rejection = run(&["--array", array, "train.py", &gate]);
@@ -178,23 +178,26 @@ fn array_limits_concurrency_and_is_managed_as_unit() {
     let elements = elements["runs"].as_array().expect("runs").clone();
     assert_eq!(elements.len(), 20);
     // Newest first: the last is the first element.
-    let first = elements[19]["id"].as_str().expect("an id");
-    let last = elements[0]["id"].as_str().expect("an id");
+    let first = elements[19]["id"].as_str().expect("run has an id");
+    let last = elements[0]["id"].as_str().expect("run has an id");
     assert_eq!(elements[0]["element"]["index"], 19);
     let held = explain(&platform, last);
     assert_eq!(
         (&held["tier"], &held["summary"]),
-        (&json!("held"), &json!("3 of 3 of its array run"))
+        (
+            &json!("held"),
+            &json!("array concurrency limit: 3 of 3 running")
+        )
     );
     let listed = platform.cli(&["runs", "list"]);
     let lines: Vec<&str> = listed.expect(0).lines().collect();
     assert!(
-        lines[1].starts_with(&array) && lines[1].contains("3 run, 17 held"),
+        lines[1].starts_with(&array) && lines[1].contains("3 running, 17 held"),
         "{lines:#?}"
     );
     platform.wait_for(first, &["running"]);
     let expected_line = format!("index 0 of 20 in {array} [] {{}}");
-    eventually("its log says its index", || {
+    eventually("the element logs its index", || {
         platform
             .cli(&["logs", first])
             .stdout
@@ -224,7 +227,7 @@ fn array_limits_concurrency_and_is_managed_as_unit() {
 fn attached_array_reports_progress_and_element_failures() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
-    std::fs::write(&gate, "").expect("written");
+    std::fs::write(&gate, "").expect("failed to write the gate file");
     let run = |fails: &str| {
         platform.cli_in(
             &folder,
@@ -254,7 +257,7 @@ fn array_dependency_waits_for_all_elements() {
     );
     let pending = wait_for_array(&platform, &next, &json!({"state": "held"}));
     assert_eq!(pending["spec"]["after"], json!([format!("{array}:ok")]));
-    std::fs::write(&gate, "").expect("written");
+    std::fs::write(&gate, "").expect("failed to write the gate file");
     wait_for_array(&platform, &next, &json!({"state": "succeeded"}));
     let before = platform.http().get(&format!("/v1/arrays/{array}"));
     assert_eq!(before["succeeded"], 2);
@@ -264,7 +267,7 @@ fn array_dependency_waits_for_all_elements() {
 fn sweep_passes_and_tracks_parameters_per_run() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
-    std::fs::write(&gate, "").expect("written");
+    std::fs::write(&gate, "").expect("failed to write the gate file");
     let sweep = ["--sweep", "lr=0.1,0.01", "--sweep", "depth=2..3"];
     let command = ["train.py", &gate, "--lr={lr}", "{depth}"];
     let dry = [
@@ -286,14 +289,14 @@ fn sweep_passes_and_tracks_parameters_per_run() {
         last["element"]["parameters"],
         json!({"lr": 0.01, "depth": 3})
     );
-    let id = last["id"].as_str().expect("an id");
+    let id = last["id"].as_str().expect("run has an id");
     assert!(
         platform
             .cli(&["logs", id])
             .expect(0)
             .contains("['--lr=0.01', '3'] {'depth': 3, 'lr': 0.01}")
     );
-    let params = eventually("its parameters are tracked", || {
+    let params = eventually("the sweep parameters are tracked", || {
         let tracked = platform.http().get(&format!("/v1/tracking/{id}"));
         (!tracked["params"]["lr"].is_null()).then(|| tracked["params"].clone())
     });
@@ -339,7 +342,7 @@ fn sweep_passes_and_tracks_parameters_per_run() {
 fn sdk_starts_sweep() {
     let platform = Platform::start();
     let (folder, gate) = element_folder(&platform);
-    std::fs::write(&gate, "").expect("written");
+    std::fs::write(&gate, "").expect("failed to write the gate file");
     let script = format!(
         "import engineersofai_platform as platform\n\
          print(platform.sweep(['train.py', {gate:?}, '{{lr}}'], {{'lr': [0.5, True, 'a b']}}, at_most=1, priority='low', \
@@ -386,7 +389,7 @@ fn array_of_another_tenant_is_not_found() {
             "--json",
         ])
         .json();
-    let secret = token["secret"].as_str().expect("a secret");
+    let secret = token["secret"].as_str().expect("token has a secret");
     let eve = platform.http().with_token(Some(secret));
     for (method, path) in [
         ("GET", format!("/v1/arrays/{array}")),
@@ -394,7 +397,9 @@ fn array_of_another_tenant_is_not_found() {
         ("POST", format!("/v1/arrays/{array}/cancel")),
         ("GET", format!("/v1/runs?array={array}")),
     ] {
-        let reply = eve.send(method, &path, None, b"{}").expect("an answer");
+        let reply = eve
+            .send(method, &path, None, b"{}")
+            .expect("request failed");
         assert_eq!(reply.status, 404, "{method} {path}");
     }
     let list = eve.get("/v1/runs?collapse=true");

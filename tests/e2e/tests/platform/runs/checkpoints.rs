@@ -356,12 +356,12 @@ fn crashes_never_restore_partial_checkpoint() {
                 std::fs::read_to_string(evidence.path().join("restores")).unwrap_or_default();
             let steps: Vec<u32> = text
                 .lines()
-                .map(|line| line.parse().expect("a complete checkpoint"))
+                .map(|line| line.parse().expect("restored a partial checkpoint"))
                 .collect();
             assert!(steps.is_sorted(), "{steps:?}");
             steps
         };
-        eventually("it has resumed several times", || {
+        eventually("the run has resumed three times", || {
             (restores().iter().filter(|step| **step > 0).count() >= 3).then_some(())
         });
         std::fs::write(evidence.path().join("enough"), "").unwrap();

@@ -14,7 +14,7 @@ pub fn assert_rejected(finished: &CommandOutput, code: i32, expected: &[&str]) {
     for fragment in expected {
         assert!(
             finished.stderr.contains(fragment),
-            "{fragment:?} is not in: {}",
+            "{fragment:?} not found in stderr: {}",
             finished.stderr
         );
     }
@@ -34,13 +34,13 @@ fn missing_cost_tags_are_rejected_with_hint() {
         "{charged:?}"
     );
     let script = "if 0:\n    training_run(tags={'team': 'growth'})\n";
-    std::fs::write(folder.join("train.py"), script).expect("written");
+    std::fs::write(folder.join("train.py"), script).expect("failed to write train.py");
     let charged = run(&["--dry-run"]);
     assert!(
-        charged.stderr.contains("team=growth, as the script says"),
+        charged.stderr.contains("team=growth, as set in the script"),
         "{charged:?}"
     );
-    std::fs::write(folder.join("train.py"), "print(1)\n").expect("written");
+    std::fs::write(folder.join("train.py"), "print(1)\n").expect("failed to write train.py");
 
     platform
         .cli(&[
@@ -190,7 +190,7 @@ fn invalid_input_errors_name_value_and_alternatives() {
     assert_rejected(
         &platform.cli(&["policy", "set", "--dry-run", "--on-fault", "too-hott=avoid"]),
         2,
-        &["\"too-hott\" names no fault", "too-hot,"],
+        &["unknown fault \"too-hott\"", "too-hot,"],
     );
     assert_rejected(&run(&["--time-limit", "5"]), 2, &["5", "30s, 90m, 2h"]);
     assert_rejected(
@@ -296,7 +296,7 @@ fn oversized_run_is_rejected_with_maximum_that_fits() {
     assert_eq!(
         platform.http().get("/v1/runs")["runs"],
         json!([]),
-        "nothing waits for ever"
+        "unschedulable runs should not be queued"
     );
 }
 
@@ -341,7 +341,7 @@ fn project_folder_is_validated_before_upload() {
     assert_rejected(
         &run(&folder, &["train.py"]),
         1,
-        &["leak -> /etc/passwd", "leave the folder"],
+        &["leak -> /etc/passwd", "point outside the folder"],
     );
     std::fs::remove_file(folder.join("leak")).unwrap();
 
@@ -436,7 +436,7 @@ fn total_model_memory_cap_queues_runs_with_explanation() {
     assert_eq!(explained["tier"], "over-cap", "{explained:#}");
     let summary = explained["summary"].as_str().unwrap_or_default();
     assert!(
-        summary.contains("models bert* hold 20480 of the 30720 MiB"),
+        summary.contains("models bert* use 20480 MiB of their total GPU memory cap of 30720 MiB"),
         "{summary}"
     );
     assert_rejected(

@@ -71,7 +71,7 @@ fn every_output_is_stored_or_reported() {
     );
 
     platform.crash_and_restart();
-    platform_e2e::eventually("the node uploads what it holds", || {
+    platform_e2e::eventually("the node uploads the retained files", || {
         (platform
             .cli_in(&folder, &["artifacts", "download", "run-1", "--from-node"])
             .code

@@ -52,8 +52,12 @@ fn failed_run_is_held_then_retried_after_backoff() {
     assert_eq!(attempts[0]["end"], "exited with 7");
     assert_eq!(attempts[0]["end_kind"], "exited");
     let (failed, retried) = (
-        attempts[0]["ended_us"].as_u64().expect("a time"),
-        attempts[1]["placed_us"].as_u64().expect("a time"),
+        attempts[0]["ended_us"]
+            .as_u64()
+            .expect("attempt has an end time"),
+        attempts[1]["placed_us"]
+            .as_u64()
+            .expect("attempt has a placement time"),
     );
     assert!(retried - failed >= 4_000_000, "{ended:#}");
     let shown = platform.cli(&["runs", "show", &run]);

@@ -41,20 +41,22 @@ fn decisions_are_recorded_and_replay_identically() {
     let owner = platform.submit("owner", &run("owner", "nlp", 1));
     platform.wait_for(&owner, &["running"]);
 
-    let recorded = eventually("every decision is in the books", || {
+    let recorded = eventually("all decisions are stored", || {
         let recorded = decisions(&platform, &owner);
         find_decision(&recorded, "granted", &owner)
             .is_some()
             .then_some(recorded)
     });
-    let waits = find_decision(&recorded, "waits", &owner).expect("it waited");
+    let waits = find_decision(&recorded, "waits", &owner).expect("owner has a wait decision");
     assert!(waits["summary"].is_string(), "{waits:#}");
-    let stopped =
-        find_decision(&recorded, "preempted", &borrower).expect("it displaced the borrower");
+    let stopped = find_decision(&recorded, "preempted", &borrower)
+        .expect("borrower has a preemption decision");
     assert_eq!(stopped["claimant"], owner.as_str());
-    let lost_us = stopped["lost_gpu_us"].as_u64().expect("what it lost");
+    let lost_us = stopped["lost_gpu_us"]
+        .as_u64()
+        .expect("preemption records lost GPU time");
     assert!(lost_us >= 2 * 3_000_000, "{stopped:#}");
-    let granted = find_decision(&recorded, "granted", &owner).expect("it was granted");
+    let granted = find_decision(&recorded, "granted", &owner).expect("owner has a grant decision");
     assert_eq!(
         granted["members"][0]["devices"].as_array().map(Vec::len),
         Some(1)
@@ -68,7 +70,7 @@ fn decisions_are_recorded_and_replay_identically() {
     }
     let id = granted["id"].to_string();
     let text = platform.cli(&["decisions", "replay", &id]);
-    assert!(text.expect(0).contains("the same"));
+    assert!(text.expect(0).contains("same result"));
 
     // A refused submit is kept too, once, and refused again.
     for key in ["a", "b"] {
@@ -80,7 +82,7 @@ fn decisions_are_recorded_and_replay_identically() {
                 key,
                 &json!({"spec": run("huge", "nlp", 64)}),
             )
-            .expect("an answer");
+            .expect("request failed");
         assert!(rejected.status >= 400, "{}", rejected.text());
     }
     let rejections = || -> Vec<Value> {
@@ -90,7 +92,7 @@ fn decisions_are_recorded_and_replay_identically() {
             .filter(|recorded| recorded["verdict"] == "refused")
             .collect()
     };
-    let rejected = eventually("the refusal is in the books", || {
+    let rejected = eventually("the rejection is stored", || {
         Some(rejections()).filter(|rejected| !rejected.is_empty())
     });
     assert_eq!(rejected.len(), 1, "{rejected:#?}");

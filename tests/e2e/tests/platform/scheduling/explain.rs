@@ -62,7 +62,7 @@ fn explain_shows_blockers_position_and_working_suggestions() {
     assert_eq!(
         estimate["start"]["latest_us"],
         started_us + 3_600_000_000,
-        "the time limit is all that is known"
+        "without history, the estimate should use the time limit"
     );
     assert_eq!(
         estimate["position"],
@@ -127,7 +127,7 @@ fn dry_run_explains_wait_without_submitting() {
     assert_eq!(
         estimate.get("start"),
         None,
-        "nothing is known, nothing is made up"
+        "expected no estimate without history or a time limit"
     );
     assert_eq!(flags(estimate), ["--gpus 1"], "{estimate:#}");
     assert_eq!(estimate["position"]["ahead"], 0);
@@ -239,7 +239,7 @@ fn explains_runs_submitted_before_first_node() {
     for args in [&["runs", "show", &large][..], &["runs", "explain", &large]] {
         let args = cluster.cli(args);
         let text = args.expect(0);
-        assert!(text.contains("no node here could ever hold it"), "{text}");
+        assert!(text.contains("no node can fit this run"), "{text}");
         assert!(text.contains("up to --gpus 2"), "{text}");
     }
 }

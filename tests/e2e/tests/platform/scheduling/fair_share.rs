@@ -38,7 +38,7 @@ fn tenant_with_recent_usage_is_scheduled_second() {
     let reason = position["why"].as_str().unwrap_or_default();
     assert!(
         reason.starts_with(
-            "nlp goes first: nlp holds 0 and held 0 of late, and ads holds 1 and held "
+            "nlp goes first: nlp holds 0 and held 0 recently, and ads holds 1 and held "
         ),
         "{reason}"
     );
@@ -49,7 +49,7 @@ fn tenant_with_recent_usage_is_scheduled_second() {
             .contains("nlp goes first: ")
     );
     // A past is counted in thousandths of devices: what was held for less than that is none.
-    eventually("the holder has a past", || {
+    eventually("the holder has accumulated usage", || {
         let log = platform.cli(&["runs", "logs", &holder]);
         log.stdout.contains("held for a second").then_some(())
     });

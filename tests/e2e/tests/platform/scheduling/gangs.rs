@@ -62,7 +62,7 @@ fn preempts_borrower_with_most_recent_checkpoint() {
     let younger = borrower("younger", "guests", &early);
     platform.wait_for(&younger, &["running"]);
     std::fs::write(&late, "").unwrap();
-    let attempt = eventually("the checkpoint is known", || {
+    let attempt = eventually("the checkpoint is recorded", || {
         let attempt = platform.run(&older)["attempts"][0].clone();
         attempt["checkpointed_us"].is_u64().then_some(attempt)
     });
@@ -122,12 +122,12 @@ fn starved_gang_reserves_nodes_and_short_runs_backfill() {
     assert_eq!(waiting["tier"], "waiting-for-reserved", "{waiting:#}");
     assert_eq!(
         waiting["summary"],
-        format!("the room that is free is kept for {gang}")
+        format!("the free capacity is reserved for {gang}")
     );
     let reasons = explain(&platform, &gang)["reasons"].to_string();
     assert!(
-        reasons.contains("are kept for it: it starts in 3"),
-        "within the hour and what ending takes: {reasons}"
+        reasons.contains("are kept free for this run: it starts within 3"),
+        "expected a start within one hour plus the grace period: {reasons}"
     );
 
     platform.cli(&["stop", &holder, "--yes"]).expect(0);

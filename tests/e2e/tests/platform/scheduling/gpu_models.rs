@@ -35,7 +35,7 @@ fn quota_entry(platform: &Platform, tenant: &str, model: &str) -> Value {
     let list = platform.cli(&["quotas", "show", tenant, "--json"]).json();
     list["quotas"]
         .as_array()
-        .expect("lines")
+        .expect("a list of quotas")
         .iter()
         .find(|line| line["model"] == model)
         .cloned()
@@ -89,7 +89,7 @@ fn reclaim_preempts_only_borrowers_of_same_gpu_model() {
     let explained = platform.cli(&["runs", "explain", &over_limit]);
     let explained = explained.expect(0);
     for words in [
-        "tenant nlp holds 3 of its limit of 3 GPUs of A100-80G in pool default",
+        "tenant nlp is using 3 of its limit of 3 GPUs of A100-80G in pool default",
         "quotas set nlp --pool default --model A100-80G",
     ] {
         assert!(explained.contains(words), "{words:?} not in: {explained}");

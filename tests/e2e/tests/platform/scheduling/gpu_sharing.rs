@@ -45,7 +45,7 @@ fn fractional_runs_respect_driver_memory_reserve() {
     let explanation = explained.expect(0);
     assert!(
         explanation.contains("1 of 1 nodes: GPU memory exhausted but for the driver's reserve")
-            && explanation.contains("2048 MiB of each GPU that runs share are kept for its driver")
+            && explanation.contains("2048 MiB of each shared GPU are reserved for the driver")
             && explanation.contains("--gpu-memory 39G"),
         "{explanation}"
     );

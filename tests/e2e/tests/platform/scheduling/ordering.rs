@@ -35,7 +35,9 @@ fn reasons(platform: &Platform, run: &str) -> String {
 }
 
 fn placed_us(run: &Value) -> u64 {
-    run["attempts"][0]["placed_us"].as_u64().expect("a moment")
+    run["attempts"][0]["placed_us"]
+        .as_u64()
+        .expect("a timestamp")
 }
 
 #[test]
@@ -69,12 +71,15 @@ fn pool_order_change_applies_to_queued_runs() {
     );
     let explanation = reasons(&platform, &long);
     assert!(
-        explanation.contains("takes the shortest first: it is predicted to take")
-            && explanation.contains("it goes first once it has waited for 12 h"),
+        explanation.contains("schedules the shortest run first: this run is predicted to take")
+            && explanation.contains("it moves to the front after waiting 12 h"),
         "{explanation}"
     );
     let queued = platform.cli(&["runs", "explain", &long, "--json"]).json();
-    assert_eq!(queued["queue_ahead"], 1, "behind the short one: {queued:#}");
+    assert_eq!(
+        queued["queue_ahead"], 1,
+        "the short run should be ahead: {queued:#}"
+    );
 
     platform.cli(&["stop", &holder, "--yes"]).expect(0);
     let (short, long) = (platform.wait_for_end(&short), platform.wait_for_end(&long));
@@ -103,7 +108,7 @@ fn rejects_invalid_queue_order_and_age_bound() {
             "bad-order",
             &json!({"order": "random"}),
         )
-        .expect("an answer");
+        .expect("a response");
     assert!(
         response
             .text()

@@ -37,7 +37,7 @@ fn run_receives_warning_signal_before_preemption() {
     let reply = platform.cli_in(&folder, &arguments).json();
     let low = reply["run"]["id"].as_str().expect("a run's id").to_owned();
     platform.wait_for(&low, &["running"]);
-    eventually("it can be warned", || {
+    eventually("the signal handler is installed", || {
         let log = platform.cli(&["logs", &low]);
         log.stdout.contains("ready").then_some(())
     });
@@ -79,7 +79,7 @@ fn higher_priority_preempts_lower_run_which_later_resumes() {
     assert_eq!(stopped["state"], "queued", "{stopped:#}");
     let detail = stopped["detail"].as_str().unwrap_or_default();
     assert!(
-        detail.contains(&format!("preempted by {high} of higher priority")),
+        detail.contains(&format!("preempted by higher-priority {high}")),
         "{detail}"
     );
     assert_eq!(stopped["attempts"][0]["end_kind"], "preempted");
@@ -98,9 +98,9 @@ fn higher_priority_preempts_lower_run_which_later_resumes() {
     );
     let explained = platform.cli(&["runs", "explain", &low]);
     assert!(
-        explained
-            .expect(0)
-            .contains("its priority is -50 (low): it goes before lower ones"),
+        explained.expect(0).contains(
+            "its priority is -50 (low): it is scheduled before the tenant's lower-priority runs"
+        ),
         "{explained:?}"
     );
     platform.cli(&["stop", &high, "--yes"]).expect(0);
@@ -177,8 +177,8 @@ fn restricted_priority_class_is_rejected_until_policy_allows_it() {
         "urgent=100:preempts=no",
     ]);
     assert!(
-        set.expect(0).contains("urgent  100, stops nobody")
-            && set.stderr.contains("keep the class, the priority"),
+        set.expect(0).contains("urgent  100, never preempts")
+            && set.stderr.contains("keep their current class, priority"),
         "{set:?}"
     );
     let opened = as_member(&["--priority", "urgent", "--detach", "--json"]).json();

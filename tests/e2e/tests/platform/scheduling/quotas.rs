@@ -55,7 +55,10 @@ fn start_with_borrower() -> (Platform, String) {
         .expect(0)
         .contains("works")
     {
-        assert!(Instant::now() < deadline, "it never began");
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting for the script to start"
+        );
     }
     (platform, borrower)
 }
@@ -89,7 +92,7 @@ fn borrower_checkpoints_and_resumes_after_quota_is_reclaimed() {
     assert_eq!(requeued["state"], "queued", "{requeued:#}");
     let detail = requeued["detail"].as_str().unwrap_or_default();
     assert!(
-        detail.contains(&format!("the quota it borrowed went back to {owner}")),
+        detail.contains(&format!("borrowed quota was reclaimed for {owner}")),
         "{detail}"
     );
     let explained = platform
@@ -149,7 +152,7 @@ fn quota_dry_run_lists_preemptions_without_applying_them() {
     output.expect(0);
     assert!(
         output.stderr.contains(&format!(
-            "{borrower} (borrower) of guests would be stopped and queued again for {waiting} of nlp"
+            "{borrower} (borrower) of guests would be preempted by {waiting} of nlp"
         )),
         "{}",
         output.stderr
@@ -186,7 +189,7 @@ fn rejects_unsatisfiable_quotas_and_invalid_tenant_hierarchies() {
         (
             &["quotas", "set", "nlp", "--gpus", "1", "--lend", "2"],
             2,
-            &["2 GPUs to lend", "0 to 1 GPUs"],
+            &["lending cap of 2 GPUs", "0 to 1 GPUs"],
         ),
         (
             &["tenants", "set", "research", "--parent", "nlp"],

@@ -38,7 +38,7 @@ fn freed_gpus_stay_reserved_for_owner_during_reclaim() {
     assert_eq!(explained["tier"], "waiting-for-reserved", "{explained:#}");
     let reasons = explained["reasons"].to_string();
     assert!(
-        reasons.contains("to which others give back what they borrow"),
+        reasons.contains("which is reclaiming quota from borrowers"),
         "{reasons}"
     );
     let explained = platform
@@ -46,7 +46,7 @@ fn freed_gpus_stay_reserved_for_owner_during_reclaim() {
         .expect(0)
         .to_owned();
     assert!(
-        explained.contains("as those who borrow there give way"),
+        explained.contains("once borrowers are preempted"),
         "{explained}"
     );
     platform.wait_for(&owner, &["running"]);
@@ -91,11 +91,11 @@ fn borrowed_gpus_are_rebalanced_between_tenants() {
         .filter(|run| run["state"] == "queued")
         .collect::<Vec<_>>()[..]
     else {
-        panic!("one of two waits again: {states:#?}");
+        panic!("expected exactly one requeued run: {states:#?}");
     };
     let detail = preempted["detail"].as_str().unwrap_or_default();
     assert!(
-        detail.contains("its tenant borrowed more than its part"),
+        detail.contains("the tenant borrowed more than its fair share"),
         "{preempted:#}"
     );
 }

@@ -34,7 +34,7 @@ fn start_with_preemption() -> Platform {
     assert_eq!(
         platform.run(&borrower)["attempts"].as_array().map(Vec::len),
         Some(2),
-        "it gave way and ran again"
+        "the borrower should be preempted and restarted"
     );
     platform
 }
@@ -73,7 +73,7 @@ fn replay_matches_history_and_shows_effect_of_proposed_quotas() {
     }
     assert_eq!(guests["proposed"]["preemptions"], 0, "{report:#}");
     let nlp = tenant_report(&report, "nlp");
-    let wait_us = |scenario: &str| nlp[scenario]["wait_mean_us"].as_u64().expect("a wait");
+    let wait_us = |scenario: &str| nlp[scenario]["wait_mean_us"].as_u64().expect("a wait time");
     // It waits for the whole of the other run, and no longer for its stop alone.
     assert!(
         wait_us("proposed") > wait_us("replayed") + 1_000_000,
@@ -81,7 +81,7 @@ fn replay_matches_history_and_shows_effect_of_proposed_quotas() {
     );
     let total = &report["total"];
     for scenario in ["happened", "replayed", "proposed"] {
-        let held_us = total[scenario]["gpu_us"].as_u64().expect("devices held");
+        let held_us = total[scenario]["gpu_us"].as_u64().expect("GPU time");
         assert!(
             held_us > 2 * 5_000_000 - 1_000_000,
             "{scenario}: {report:#}"
@@ -92,14 +92,10 @@ fn replay_matches_history_and_shows_effect_of_proposed_quotas() {
     // For people, the same in one table, with the replay's speed.
     let printed = platform.cli(&["simulate", "--history", "1h", "--quotas", &path]);
     let text = printed.expect(0);
-    for words in ["happened", "today's", "proposed", "guests", "all"] {
+    for words in ["actual", "current", "proposed", "guests", "all"] {
         assert!(text.contains(words), "no {words} in\n{text}");
     }
-    assert!(
-        printed.stderr.contains("times as fast as they passed"),
-        "{}",
-        printed.stderr
-    );
+    assert!(printed.stderr.contains("x real time"), "{}", printed.stderr);
 }
 
 #[test]

@@ -42,13 +42,13 @@ fn four_gpu_run_is_placed_on_one_nvlink_island() {
     assert_eq!(
         device_indexes(&platform, &four),
         [4, 5, 6, 7],
-        "the whole island"
+        "expected the free island"
     );
     let two = start_run(&platform, "two", 2);
     assert_eq!(
         device_indexes(&platform, &two),
         [1, 2],
-        "the one that is begun"
+        "expected the partly used island"
     );
 
     let node = four["attempts"][0]["members"][0]["node"].as_str();

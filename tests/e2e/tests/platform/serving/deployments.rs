@@ -61,7 +61,7 @@ pub fn get_deployment(platform: &Platform) -> Value {
 
 /// The gateway as the local administrator.
 pub fn gateway(platform: &Platform) -> HttpClient {
-    let url = eventually("the gateway has told of itself", || {
+    let url = eventually("the gateway has registered", || {
         let shown = get_deployment(platform);
         let url = shown["url"]
             .as_str()
@@ -124,7 +124,7 @@ fn registered_model_is_validated_staged_and_served() {
     );
     assert_eq!(
         deployment["releases"][0]["tags"]["team"], "botany",
-        "charged as its training was"
+        "the release should inherit the training run's cost tags"
     );
 
     let gateway = gateway(&platform);
@@ -157,7 +157,7 @@ fn registered_model_is_validated_staged_and_served() {
         .send("POST", "/flowers", None, unusual.as_bytes())
         .unwrap()
         .expect_ok();
-    let column = eventually("a replica has compared what it was asked", || {
+    let column = eventually("a replica has reported drift statistics", || {
         let drift = platform
             .cli(&["deployments", "drift", "flowers", "--json"])
             .json();
@@ -165,7 +165,7 @@ fn registered_model_is_validated_staged_and_served() {
         columns.into_iter().find(|column| column["column"] == "1")
     });
     assert_eq!(column["verdict"], "moved", "{column:#}");
-    eventually("the deployment says so, and so does the audit", || {
+    eventually("the deployment and the audit log show the drift", || {
         let drifted = get_deployment(&platform)["releases"][0]["drifted"].to_string();
         let audit = platform.cli(&["audit", "list", "--action", "deployment.drift", "--json"]);
         (drifted.contains('1') && audit.expect(0).contains("flowers")).then_some(())
@@ -201,7 +201,7 @@ fn registered_model_is_validated_staged_and_served() {
     platform
         .cli(&["deployments", "stop", "flowers", "--yes"])
         .expect(0);
-    eventually("nothing of it is left", || {
+    eventually("the release is retired", || {
         (get_deployment(&platform)["releases"][0]["state"] == "retired").then_some(())
     });
     assert_ne!(predict(&gateway, "/flowers").status, 200);
@@ -280,7 +280,7 @@ fn idle_staged_release_scales_to_zero_and_wakes_on_request() {
     platform.cli(&set_idle_timeout).expect(0);
     train(&platform, "0.97", 0);
     platform.cli(&["deploy", "flowers"]).expect(0);
-    eventually("it sleeps", || {
+    eventually("the release has scaled to zero", || {
         let release = &get_deployment(&platform)["releases"][0];
         (release["state"] == "staged" && release["runs"] == json!([])).then_some(())
     });
@@ -332,7 +332,7 @@ fn release_resumes_after_platform_crash() {
         });
         platform.crash_and_restart();
     }
-    eventually("it is served all the same", || {
+    eventually("the release is serving", || {
         (get_deployment(&platform)["releases"][0]["state"] == "serving").then_some(())
     });
     assert_eq!(
@@ -407,7 +407,7 @@ fn guardrails_cannot_be_bypassed_by_cli_api_sdk_or_self_approval() {
             &["--override", "replicas=21", "--reason", reason],
             json!({"overrides": {"replicas": 21}, "reason": reason}),
             5,
-            "no release may have more than 20",
+            "the maximum is 20",
         ),
         (
             &["--override", "replicas=3"],
@@ -492,7 +492,7 @@ fn guardrails_cannot_be_bypassed_by_cli_api_sdk_or_self_approval() {
         let output = platform.cli(&["approvals", "approve", "flowers/v1", "--token", &token]);
         assert_eq!(output.code, 5, "{user}: {output:?}");
         assert!(
-            output.stderr.contains("a second person has to agree"),
+            output.stderr.contains("a second person must approve it"),
             "{output:?}"
         );
     }
@@ -504,7 +504,7 @@ fn guardrails_cannot_be_bypassed_by_cli_api_sdk_or_self_approval() {
     assert_eq!(
         deploy_by_http(&bypass_request).status,
         409,
-        "the other is not edited"
+        "the pending release must not be modified"
     );
     assert_eq!(deploy_by_sdk(&platform, &bypass_request).code, 1);
     let stop = ["deployments", "stop", "flowers", "--version", "1", "--yes"];

@@ -249,7 +249,7 @@ fn assert_served_predictions_match(
     assert_eq!(expected.len(), models, "{trained:?}");
     for model in &expected {
         let name = model["name"].as_str().unwrap();
-        eventually("it is registered", || {
+        eventually("the model is registered", || {
             let path = format!("/v1/models/{name}");
             (platform.http().send("GET", &path, None, b"").ok()?.status == 200).then_some(())
         });
@@ -263,7 +263,7 @@ fn assert_served_predictions_match(
             .expect(0);
     }
     // A container would outlive the platform.
-    eventually("nothing serves them any more", || {
+    eventually("all replicas have stopped", || {
         let runs = platform.http().get("/v1/runs?limit=100");
         let mut runs = runs["runs"].as_array()?.iter();
         runs.all(|run| run["ended_us"].is_u64()).then_some(())

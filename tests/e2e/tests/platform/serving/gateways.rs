@@ -58,7 +58,9 @@ impl Gateways {
         assert!(ended.success(), "{ended}");
         let address = self.addresses[number];
         self.processes[number] = cluster.gateway(address, &self.token);
-        eventually("it is healthy again", || is_healthy(address).then_some(()));
+        eventually("the gateway is healthy again", || {
+            is_healthy(address).then_some(())
+        });
     }
 }
 
@@ -134,7 +136,7 @@ fn no_request_fails_during_drain_restarts_and_leader_failover() {
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             let assert_progress = |phase: &str| {
                 let before = completed.load(Ordering::Relaxed);
-                eventually(&format!("{phase}: callers are answered"), || {
+                eventually(&format!("{phase}: requests succeed"), || {
                     let now = completed.load(Ordering::Relaxed);
                     assert!(
                         !clients.iter().any(|client| client.is_finished()),
@@ -143,11 +145,11 @@ fn no_request_fails_during_drain_restarts_and_leader_failover() {
                     (now >= before + 20).then_some(())
                 });
                 println!(
-                    "{phase}: {} answered so far",
+                    "{phase}: {} requests completed",
                     completed.load(Ordering::Relaxed)
                 );
             };
-            assert_progress("nothing happens");
+            assert_progress("steady state");
             let mut spread = nodes(&cluster).unwrap();
             spread.sort();
             assert_eq!(spread, ["node-1", "node-2"]);
@@ -158,7 +160,7 @@ fn no_request_fails_during_drain_restarts_and_leader_failover() {
             let flags = ["--reason", "its fans are replaced", "--yes"];
             let drain = [&["nodes", "drain", &drained], &flags[..]].concat();
             cluster.cli(&drain).expect(0);
-            eventually("its replicas are elsewhere", || {
+            eventually("the replicas have left the drained node", || {
                 let nodes = nodes(&cluster)?;
                 (nodes.len() == 2 && !nodes.contains(&drained)).then_some(())
             });
@@ -172,7 +174,7 @@ fn no_request_fails_during_drain_restarts_and_leader_failover() {
             assert_progress("both gateways were restarted");
             let leader = cluster.leader();
             signal(cluster.pid(leader).unwrap(), Signal::KILL);
-            eventually("another leads", || {
+            eventually("a new leader is elected", || {
                 let new_leader = cluster.status()?["leader"].as_u64()?;
                 (new_leader != leader).then_some(())
             });

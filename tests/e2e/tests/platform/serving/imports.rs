@@ -52,7 +52,7 @@ fn download_version(platform: &Platform, version: &Value, name: &str) -> PathBuf
     let folder = platform.folder().join(name);
     for file in version["files"].as_array().expect("files") {
         let path = folder.join(file["path"].as_str().expect("a path"));
-        let blob = format!("/v1/blobs/{}", file["sha256"].as_str().expect("an address"));
+        let blob = format!("/v1/blobs/{}", file["sha256"].as_str().expect("a digest"));
         let reply = platform
             .http()
             .send("GET", &blob, None, b"")
@@ -62,7 +62,7 @@ fn download_version(platform: &Platform, version: &Value, name: &str) -> PathBuf
             file["size_bytes"].as_u64().expect("a size")
         );
         fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
-        fs::write(path, reply.body).expect("it is written");
+        fs::write(path, reply.body).expect("failed to write the file");
     }
     folder
 }
@@ -83,7 +83,7 @@ fn imported_folder_is_loadable_by_model_server() {
     assert_eq!(dry["version"], Value::Null);
     let response = platform.http().send("GET", "/v1/models/scales", None, b"");
     assert_eq!(
-        response.expect("an answer").status,
+        response.expect("a response").status,
         404,
         "a dry run registers nothing"
     );
@@ -121,7 +121,7 @@ fn imported_folder_is_loadable_by_model_server() {
     assert_eq!(copy["manifest"]["name"], "scales-again");
     assert_ne!(copy["manifest"]["id"], version["manifest"]["id"]);
     let refused = platform.cli(&["models", "import", &again, "x", "--framework", "onnx"]);
-    assert!(refused.stderr.contains("not of onnx"), "{refused:?}");
+    assert!(refused.stderr.contains("not onnx"), "{refused:?}");
     assert_eq!(refused.code, 2);
 }
 
@@ -132,7 +132,7 @@ fn diff_and_compare_show_differences_between_versions() {
     let path = folder.display().to_string();
     let import = ["models", "import", &path, "scales"];
     assert!(platform.cli(&import).expect(0).contains("scales version 1"));
-    fs::write(folder.join("requirements.txt"), "numpy==2.0.0\n").expect("it is written");
+    fs::write(folder.join("requirements.txt"), "numpy==2.0.0\n").expect("failed to write the file");
     assert!(platform.cli(&import).expect(0).contains("scales version 2"));
     let differences = platform
         .cli(&["models", "diff", "scales", "1", "2", "--json"])
@@ -160,7 +160,7 @@ fn diff_and_compare_show_differences_between_versions() {
         let run = ["run", "--tag", "team=nlp", "train.py", depth];
         platform.cli_in(&code, &run).expect(0);
     }
-    platform_e2e::eventually("both are registered", || {
+    platform_e2e::eventually("both versions are registered", || {
         let reply = platform
             .http()
             .send("GET", "/v1/models/trained", None, b"")
@@ -213,7 +213,7 @@ fn invalid_import_is_rejected_before_upload() {
     assert!(
         symlink_error["message"]
             .as_str()
-            .is_some_and(|reason| reason.contains("leaves the folder"))
+            .is_some_and(|reason| reason.contains("outside the folder"))
     );
     let code = platform.code("no-model", &[("README.md", "nothing")]);
     let unknown = platform.cli(&["models", "import", &code.display().to_string(), "x"]);
@@ -222,7 +222,7 @@ fn invalid_import_is_rejected_before_upload() {
         "README.md",
         "pytorch",
         "@platform.model",
-        "ask whoever runs",
+        "contact your platform administrator",
     ] {
         assert!(
             unknown.stderr.contains(words),

@@ -91,11 +91,14 @@ fn malicious_model_affects_only_its_own_process() {
     let message = error["message"].as_str().unwrap();
     assert!(message.contains("killed by signal 11"), "{message}");
     let hint = error["hint"].as_str().unwrap();
-    assert!(hint.contains("the request may be the cause"), "{hint}");
+    assert!(
+        hint.contains("the request may have caused the crash"),
+        "{hint}"
+    );
     for _ in 0..20 {
         predict(&gateway, b"[[1.0]]").expect_ok();
     }
-    eventually("a new replica has taken its place", || {
+    eventually("the crashed replica is replaced", || {
         let routes = get_deployment(&platform)["releases"][0]["ready"].as_u64()?;
         (routes == 2).then_some(())
     });

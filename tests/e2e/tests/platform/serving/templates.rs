@@ -26,7 +26,7 @@ fn template_project_trains_deploys_and_predicts_in_four_commands() {
         "{record}"
     );
     let again = platform.cli_in(parent, &create);
-    assert!(again.stderr.contains("exists already"), "{again:?}");
+    assert!(again.stderr.contains("already exists"), "{again:?}");
     again.expect(2);
 
     let trained = platform.cli_in(&folder, &["run", "--dev"]);

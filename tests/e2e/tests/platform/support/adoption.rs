@@ -67,7 +67,8 @@ fn adoption_report_counts_usage_and_hides_names_from_members() {
         );
     }
     assert!(
-        full.stdout.contains("- eng-02 (ads): has not tried it"),
+        full.stdout
+            .contains("- eng-02 (ads): has not tried the platform"),
         "{full:?}"
     );
     assert!(!public.stdout.contains("eng-02"), "{public:?}");

@@ -98,11 +98,11 @@ fn delivery_stays_ordered_across_endpoint_failure_and_leader_crash() {
     receiver.set_response("503");
     let mut runs = vec![submit_and_stop_run()];
     let error = channel("failing")["error"].to_string();
-    assert!(error.contains("answered 503"), "{error}");
+    assert!(error.contains("returned 503"), "{error}");
     // The leader dies after the receiver has the message and before it learns of that.
     receiver.set_response("never");
     runs.extend([submit_and_stop_run(), submit_and_stop_run()]);
-    eventually("a request waits for its answer", || {
+    eventually("a request is in flight", || {
         receiver
             .received()
             .into_iter()
@@ -136,14 +136,17 @@ fn delivery_stays_ordered_across_endpoint_failure_and_leader_crash() {
         );
     }
     assert_eq!(subjects, runs);
-    assert!(received.len() < runs.len(), "a burst is one message");
+    assert!(
+        received.len() < runs.len(),
+        "a burst should be batched into one message"
+    );
 
     // The rule holds for each request, not only when a channel is added.
     cli("notifications test hook").expect(0);
     cli("notifications disallow 127.0.0.1").expect(0);
     let refused = cli("notifications test hook");
     assert!(
-        refused.code == 1 && refused.stderr.contains("inner network"),
+        refused.code == 1 && refused.stderr.contains("internal network"),
         "{refused:?}"
     );
 }
@@ -201,7 +204,7 @@ fn notifies_by_email_and_chat_over_tls_without_leaking_secrets() {
     with_input("notifications add chat --slack -", &url("127.0.0.1"));
     let wrong_name = cli("notifications test chat");
     assert!(
-        wrong_name.stderr.contains("no TLS connection"),
+        wrong_name.stderr.contains("TLS handshake failed"),
         "{wrong_name:?}"
     );
     with_input(
@@ -217,7 +220,7 @@ fn notifies_by_email_and_chat_over_tls_without_leaking_secrets() {
         mail["text"].as_str().unwrap().contains("exited with 1"),
         "{mail}"
     );
-    let posted = eventually("the chat gets it", || chat.received().pop());
+    let posted = eventually("the chat message arrives", || chat.received().pop());
     let body = posted["body"].as_str().unwrap();
     assert!(body.contains("run-1 failed: &lt;!here&gt;größe"), "{body}");
 

@@ -93,7 +93,7 @@ fn friction_is_counted_by_cause_without_recording_user_input() {
     ana.cli("ps --hunter2").expect(2);
     ana.cli("help hunter2").expect(4);
     let waiting =
-        fs::read_to_string(platform.folder().join("ana/friction.jsonl")).expect("they wait");
+        fs::read_to_string(platform.folder().join("ana/friction.jsonl")).expect("pending events");
     assert!(
         waiting.lines().count() == 3 && !waiting.contains("hunter2"),
         "{waiting}"
@@ -105,7 +105,7 @@ fn friction_is_counted_by_cause_without_recording_user_input() {
     ana.send_events();
     ben.send_events();
 
-    let tags = eventually("what ana did next is known", || {
+    let tags = eventually("ana's next action is recorded", || {
         friction_cluster(&platform, "team-tag").filter(|cluster| cluster["median_us"].is_u64())
     });
     assert_eq!(
@@ -131,7 +131,7 @@ fn friction_is_counted_by_cause_without_recording_user_input() {
     assert!(
         report
             .expect(0)
-            .contains("2 people in this period could not name a team tag (2 times)"),
+            .contains("2 people in this period had a missing or invalid team tag (2 times)"),
         "{report:?}"
     );
 
@@ -139,11 +139,11 @@ fn friction_is_counted_by_cause_without_recording_user_input() {
     let http = platform.http().with_token(Some(&ben.token));
     assert_eq!(
         http.send("GET", "/v1/friction", None, b"")
-            .expect("an answer")
+            .expect("a response")
             .status,
         403
     );
-    let refused = eventually("the refusal is counted", || {
+    let refused = eventually("the rejection is counted", || {
         friction_cluster(&platform, "forbidden")
     });
     assert_eq!(refused["commands"][0]["name"], "GET /v1/friction");
@@ -266,7 +266,7 @@ fn next_event_is_announced_weekly_in_cli_and_console() {
             key,
             &json!({"place": "console"}),
         );
-        reply.expect("an answer").expect_ok()["event"]["id"].as_u64()
+        reply.expect("a response").expect_ok()["event"]["id"].as_u64()
     };
     assert_eq!([in_console("a"), in_console("b")], [Some(2), None]);
 

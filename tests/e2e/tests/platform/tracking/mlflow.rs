@@ -44,7 +44,7 @@ fn unmodified_mlflow_script_runs_and_its_model_is_served() {
     assert!(found.expect(0).contains("0.05"), "{found:?}");
     let plot = platform.cli(&["runs", "plot", "run-1", "loss"]);
     assert!(
-        plot.expect(0).contains("last 0.05, least 0.05, most 1"),
+        plot.expect(0).contains("last 0.05, min 0.05, max 1"),
         "{plot:?}"
     );
     let unknown = platform.cli(&["runs", "plot", "run-1", "lost"]);

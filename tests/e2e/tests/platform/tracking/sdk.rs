@@ -114,7 +114,7 @@ fn sync_uploads_runs_logged_offline() {
     assert_eq!(
         platform.http().get(&path)["metrics"]["loss"]["count"],
         50,
-        "sent twice is stored once"
+        "a second sync must not duplicate points"
     );
     assert_eq!(
         platform.http().get("/v1/models/laptop-model")["versions"]
@@ -170,7 +170,7 @@ with platform.training_run(name="survivor") as run:
                 finish(command.envs(environment))
             })
         };
-        eventually("the script has begun", || begun.exists().then_some(()));
+        eventually("the script has started", || begun.exists().then_some(()));
         platform.kill();
         std::fs::write(&go, "").unwrap();
         // The server stays down until the script has ended, so no call can have waited for it.
@@ -291,7 +291,7 @@ fn stopped_run_checkpoints_before_sigterm() {
         "name": "train", "command": ["python3", "-c", SAVES_BEFORE_STOP], "tags": {"team": "nlp"},
     });
     let run = platform.submit("train", &spec);
-    eventually("it trains", || {
+    eventually("training has started", || {
         let log = platform.cli(&["logs", &run]).stdout;
         log.contains("trains").then_some(())
     });

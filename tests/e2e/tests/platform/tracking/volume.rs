@@ -49,13 +49,13 @@ print("logged")
     assert!(shown.len() <= 1000 && shown.len() > 100, "{}", shown.len());
     assert!(
         shown.windows(2).all(|pair| pair[0].0 < pair[1].0),
-        "in the order logged"
+        "points should be in logging order"
     );
     assert!(
         shown
             .iter()
             .all(|(step, value)| *value == *step as f64 * 0.5),
-        "each value is the one of its step"
+        "each value should match its step"
     );
 }
 

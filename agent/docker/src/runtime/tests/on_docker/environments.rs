@@ -317,11 +317,11 @@ async fn private_pull_needs_credentials_and_retries_busy_registry() {
         .prepare_logged(&attempt(&anonymous))
         .await
         .unwrap_err();
-    assert!(failure.message.contains("refuses access"), "{failure}");
+    assert!(failure.message.contains("denied access"), "{failure}");
     let messages = node.prepare_logged(&attempt(&node)).await.unwrap();
     let again = messages
         .iter()
-        .filter(|message| message.contains("is asked again"));
+        .filter(|message| message.contains("retrying the pull"));
     assert_eq!(again.count(), 1, "{messages:?}");
     node.remove_images(&[image]).await;
     anonymous.close().await;

@@ -55,7 +55,7 @@ async fn each_exception_lifts_one_restriction_and_is_reported() {
         assert_eq!(node.ended().await, Exit::Exited { code: 0 });
         assert_eq!(log_of(&attempt), opened, "{exception:?}");
         let reported = node.runtime.enforcement(&attempt.assignment);
-        let prefix = "exceptions of its tenant: ";
+        let prefix = "tenant exceptions: ";
         let reported = reported
             .split_once(prefix)
             .map(|(_, exceptions)| exceptions);
@@ -154,7 +154,9 @@ async fn bind_mounts_are_read_only_unless_marked_writable() {
     node.close().await;
 
     let anywhere = binds(vec![bind(data, true)]);
-    let node = Node::open_with_binds(anywhere).await.expect("it was there");
+    let node = Node::open_with_binds(anywhere)
+        .await
+        .expect("Docker is available");
     let result = node.prepare(&Arc::new(node.shell(1, "true"))).await;
     let failure = result.unwrap_err();
     assert!(

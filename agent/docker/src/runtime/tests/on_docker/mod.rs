@@ -143,7 +143,11 @@ impl Node {
 
     async fn next(&mut self) -> Observation {
         let event = tokio::time::timeout(TIMEOUT, self.events.recv());
-        event.await.expect("an event in time").unwrap().observation
+        event
+            .await
+            .expect("timed out waiting for an event")
+            .unwrap()
+            .observation
     }
 
     async fn running(&mut self) {
@@ -157,7 +161,7 @@ impl Node {
     async fn ended(&mut self) -> Exit {
         match self.next().await {
             Observation::Ended { exit, .. } => exit,
-            other => panic!("not an end: {other:?}"),
+            other => panic!("expected an exit, got {other:?}"),
         }
     }
 
@@ -182,7 +186,12 @@ async fn wait_for_text(path: PathBuf, text: &str) {
     };
     tokio::time::timeout(TIMEOUT, poll)
         .await
-        .unwrap_or_else(|_| panic!("{} never held {text:?}", path.display()));
+        .unwrap_or_else(|_| {
+            panic!(
+                "timed out waiting for {} to contain {text:?}",
+                path.display()
+            )
+        });
 }
 
 fn log_of(attempt: &Attempt) -> String {
@@ -324,7 +333,7 @@ async fn script_uses_available_interpreter_or_reports_missing_one() {
             ) => {
                 assert!(!node_fault && message.contains(expected), "{message}");
             }
-            (observed, expected) => panic!("{observed:?} and not {expected:?}"),
+            (observed, expected) => panic!("expected {expected:?}, got {observed:?}"),
         }
     }
     node.close().await;
@@ -542,7 +551,7 @@ async fn unavailable_image_fails_launch_as_user_fault() {
     // Loopback refuses at once, wherever this runs.
     for (image, expected) in [
         ("127.0.0.1:1/team/nothing:1", "cannot be reached"),
-        ("Not A Name", "is not a name"),
+        ("Not A Name", "invalid image name"),
     ] {
         let attempt = Arc::new(node.attempt(1, image, &["true"]));
         let failure = node.prepare(&attempt).await.unwrap_err();

@@ -43,11 +43,11 @@ async fn weekly_reports_match_reference_implementation() {
             let change = value.zip(earlier).map(|(value, earlier)| value - earlier);
             assert!(
                 is_near(figure.value, value),
-                "week {week}: {figure:?}, not {value:?}"
+                "week {week}: got {figure:?}, expected {value:?}"
             );
             assert!(
                 is_near(figure.change, change),
-                "week {week}: {figure:?}, not {change:?}"
+                "week {week}: got {figure:?}, expected {change:?}"
             );
         }
         let people = report

@@ -309,7 +309,7 @@ impl Player {
         };
         self.apply_as(person, Command::Submit(submit));
         let [run] = self.start_queued()[..] else {
-            panic!("the run does not start at once");
+            panic!("run should start immediately");
         };
         run
     }

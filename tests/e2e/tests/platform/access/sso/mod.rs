@@ -78,7 +78,7 @@ impl SsoFixture {
         let set = format!(
             "sign-on set --issuer {} --client-id platform --client-secret-file {} \
              --group nlp=nlp --group vision=vision --group leads=nlp:tenant-admin",
-            issuer.expect("the provider starts"),
+            issuer.expect("the provider should print its issuer URL"),
             secret.display()
         );
         sso.admin(&set).expect(0);
@@ -197,14 +197,18 @@ fn all_login_flows_work_and_reject_taken_user_names() {
     assert_eq!(sso.session(&mut console), "ana nlp member");
     let mut copy = console.clone();
     console.send("DELETE", &sso.url("/v1/session"), "");
-    assert_eq!(sso.session(&mut copy), "nobody", "signing out revokes");
+    assert_eq!(
+        sso.session(&mut copy),
+        "nobody",
+        "logout should revoke the session"
+    );
 
     let by_browser = sso.login("--browser", |url| {
         let mut browser = Browser::default();
         let callback = browser.authorize(url, "1");
         let laptop = browser.redirect_target(&callback);
         let foreign = browser.get(&with_parameter(&laptop, "state", "other"));
-        assert_rejected(&foreign, "not the login");
+        assert_rejected(&foreign, "does not match the login");
         assert_eq!(browser.get(&laptop).status, 200);
     });
     assert_eq!(identity(&by_browser.json()), "ana nlp member");
@@ -220,7 +224,7 @@ fn all_login_flows_work_and_reject_taken_user_names() {
     sso.set_user("2", "bob", &["nlp", "leads"]);
     let confirm = |url: &str| drop(Browser::default().submit_provider_forms(url, "2"));
     let taken = sso.login("--device", confirm).error(1);
-    assert_eq!(taken["message"], "the platform has a user bob already");
+    assert_eq!(taken["message"], "user bob already exists");
     sso.admin("sign-on link bob 2").expect(0);
     let by_device = sso.login("--device", confirm);
     assert_eq!(identity(&by_device.json()), "bob nlp tenant-admin");
@@ -228,7 +232,7 @@ fn all_login_flows_work_and_reject_taken_user_names() {
     finish(&mut sso.on_laptop(&["whoami"])).expect(3);
 
     sso.set_user("3", "ana", &["nlp"]);
-    assert_rejected(&sso.console_login("3").1, "has a user ana already");
+    assert_rejected(&sso.console_login("3").1, "user ana already exists");
     sso.set_user("4", "eve", &["<b>sales"]);
     assert_rejected(&sso.console_login("4").1, "&lt;b>sales");
 
@@ -242,7 +246,7 @@ fn all_login_flows_work_and_reject_taken_user_names() {
     sso.admin("sign-on off --yes").expect(0);
     assert_eq!(sso.session(&mut console), "nobody");
 
-    let audit = eventually("the audit log has it all", || {
+    let audit = eventually("all audit entries are stored", || {
         let audit = sso.platform.http().get("/v1/audit");
         (audit["waiting"] == 0).then(|| audit.to_string())
     });
@@ -260,7 +264,7 @@ fn rejects_stolen_state_nonce_code_or_redirect() {
     let (mut eve, eves_url) = sso.start_login();
 
     // State: only the browser that began a login can complete it.
-    assert_rejected(&Browser::default().get(&callback), "was not begun here");
+    assert_rejected(&Browser::default().get(&callback), "was not started here");
     assert_rejected(&eve.get(&callback), "belongs to another login");
 
     // Code: in another login it lacks its PKCE verifier, in the console and in a program.
